@@ -8,22 +8,22 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.*;
 import java.util.regex.Pattern;
 
-/** Holds a lock with the standard library alone, by the client rules in docs/http.md. */
+/** A minimal lock client that uses only the standard library and follows the client rules in docs/http.md. */
 class Smallest {
     static final List<String> NODES = Arrays.asList(System.getenv().getOrDefault("LEASEHOLD_HTTP", "127.0.0.1:7402").split(","));
     static final Set<Integer> FINAL_STATUSES = Set.of(200, 400, 401, 403, 405, 409, 413, 415, 429);
     static final HttpClient CLIENT = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
     static long wallOffset, suspended;
 
-    /** Goes on while the machine sleeps: the monotonic clock, and what the wall clock gains on it. */
+    /** Monotonic time in ms, including suspend: forward jumps of the wall clock are added to it. */
     static synchronized long clock() {
         long now = System.nanoTime() / 1_000_000, gain = System.currentTimeMillis() - now - wallOffset;
-        if (gain > 50) suspended += gain; // less is no sleep: the two are never read at the same moment
+        if (gain > 50) suspended += gain; // smaller gains are jitter between the two clock readings
         if (gain > 50 || gain < 0) wallOffset += gain;
         return now + suspended;
     }
 
-    /** The answer of a node. Empty: there was none, and the next node is to get the same request. */
+    /** Returns the response body. On failure, switches to the next node and returns "" so that the caller retries. */
     static String post(String path, String body, CompletableFuture<?> abort) {
         var request = HttpRequest.newBuilder(URI.create("http://" + NODES.get(0) + path)).timeout(Duration.ofSeconds(5));
         var pending = CLIENT.sendAsync(request.POST(HttpRequest.BodyPublishers.ofString(body)).build(), HttpResponse.BodyHandlers.ofString());
@@ -40,14 +40,14 @@ class Smallest {
         return matcher.find() ? matcher.group(1) : "";
     }
 
-    /** Calls `work` while it holds a lock. Ask `isHeld` before each write, and send the token with it. A loss ends the program. */
+    /** Runs `work` under the lock, and exits if the lock is lost. Check `isHeld` before each write, and send the token with it. */
     static void withLock(String name, BiConsumer<String, BooleanSupplier> work) {
         var id = "\"id\": \"" + UUID.randomUUID() + "\"";
         var request = "{" + id + ", \"lock\": \"" + name + "\", \"ttl_ms\": 30000, \"wait_ms\": 3000";
         var deadline = new AtomicLong(Long.MIN_VALUE);
         BooleanSupplier isHeld = () -> clock() < deadline.get();
         CompletableFuture<Void> working = new CompletableFuture<>();
-        for (String token = ""; !working.isDone(); ) { // takes the lock, keeps the place in the queue, renews, and hears of a loss
+        for (String token = ""; !working.isDone(); ) { // acquires the lock, keeps the queue position, renews, and detects a loss
             var sentAt = clock();
             var response = post("/v1/hold", request + (token.isEmpty() ? "}" : ", \"token\": \"" + token + "\"}"), working);
             var state = response.isEmpty() ? "waiting" : field(response, "state");
@@ -62,7 +62,7 @@ class Smallest {
             }
         }
         while (isHeld.getAsBoolean() && post("/v1/release", "{" + id + "}", new CompletableFuture<>()).isEmpty()) {}
-        working.join(); // throws what the work has thrown
+        working.join(); // propagates any exception from `work`
     }
 
     public static void main(String[] arguments) {

@@ -1,4 +1,4 @@
-// Holds a lock with the standard library alone, by the client rules in docs/http.md.
+// A minimal lock client that uses only the standard library and follows the client rules in docs/http.md.
 package main
 
 import (
@@ -26,14 +26,14 @@ type holdResponse struct {
 
 var nodes = strings.Split(cmp.Or(os.Getenv("LEASEHOLD_HTTP"), "127.0.0.1:7402"), ",")
 
-// clock tells milliseconds, and goes on while the machine sleeps: it is CLOCK_BOOTTIME of Linux.
+// clock returns the time in milliseconds from Linux's CLOCK_BOOTTIME, which keeps running during suspend.
 func clock() int64 {
 	var now syscall.Timespec
 	syscall.Syscall(syscall.SYS_CLOCK_GETTIME, 7, uintptr(unsafe.Pointer(&now)), 0)
 	return now.Nano() / 1e6
 }
 
-// post asks a node. No answer counts as "waiting", and then the next node is to get the same request.
+// post sends a request. On failure, it switches to the next node and returns the state "waiting", so that the caller retries.
 func post(ctx context.Context, path string, body map[string]any) (result holdResponse) {
 	text, _ := json.Marshal(body)
 	request, _ := http.NewRequestWithContext(ctx, "POST", "http://"+nodes[0]+path, bytes.NewReader(text))
@@ -49,7 +49,7 @@ func post(ctx context.Context, path string, body map[string]any) (result holdRes
 	return holdResponse{State: "waiting"}
 }
 
-// withLock calls work while it holds a lock. Ask isHeld before each write, and send the token with it. A loss ends the program.
+// withLock runs work under the lock, and exits if the lock is lost. Check isHeld before each write, and send the token with it.
 func withLock(name string, work func(token string, isHeld func() bool)) {
 	id, deadline := make([]byte, 16), atomic.Int64{}
 	rand.Read(id)
@@ -57,7 +57,7 @@ func withLock(name string, work func(token string, isHeld func() bool)) {
 	isHeld := func() bool { return clock() < deadline.Load() }
 	working, done := context.WithCancel(context.Background())
 	defer done()
-	for working.Err() == nil { // takes the lock, keeps the place in the queue, renews, and hears of a loss
+	for working.Err() == nil { // acquires the lock, keeps the queue position, renews, and detects a loss
 		sentAt, result := clock(), post(working, "/v1/hold", request)
 		if result.State != "held" && result.State != "waiting" || request["token"] != nil && !isHeld() {
 			log.Fatalf("%s is not held: %+v", name, result)

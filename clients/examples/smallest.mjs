@@ -1,4 +1,4 @@
-// Holds a lock with JavaScript alone, by the client rules in docs/http.md.
+// A minimal lock client that uses only the standard library and follows the client rules in docs/http.md.
 
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -8,15 +8,15 @@ const TTL = 30_000;
 let suspended = 0;
 let wallOffset = Date.now() - performance.now();
 
-/** Goes on while the machine sleeps: the monotonic clock, and what the wall clock gains on it. */
+/** Monotonic time in ms, including suspend: forward jumps of the wall clock are added to it. */
 function clock() {
   const gain = Date.now() - performance.now() - wallOffset;
-  if (gain > 50) suspended += gain; // less is no sleep: the two are never read at the same moment
+  if (gain > 50) suspended += gain; // smaller gains are jitter between the two clock readings
   if (gain > 50 || gain < 0) wallOffset += gain;
   return performance.now() + suspended;
 }
 
-/** The answer of a node. Undefined: there was none, and the next node is to get the same request. */
+/** Returns the response body. If the node fails, switches to the next one and returns undefined so that the caller retries. */
 async function post(path, body, timeout = 5_000) {
   const headers = { "content-type": "application/json" };
   const request = { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeout) };
@@ -28,14 +28,14 @@ async function post(path, body, timeout = 5_000) {
   await sleep(100);
 }
 
-/** Calls `work` while it holds the lock. Ask `isHeld` before each write, and send the token with it. */
+/** Runs `work` under the lock. Check `isHeld` before each write, and send the token with it. */
 async function withLock(name, work) {
   const request = { id: crypto.randomUUID(), lock: name, ttl_ms: TTL, wait_ms: 3_000 };
   const loss = new AbortController();
   let deadline = Number.NEGATIVE_INFINITY;
   const isHeld = () => clock() < deadline;
 
-  /** Takes the lock, keeps the place in the queue, renews, and hears of a loss. */
+  /** Sends one hold request. The same request acquires the lock, keeps the queue position, renews, and detects a loss. */
   async function hold() {
     const sentAt = clock();
     const result = await post("/v1/hold", request, isHeld() ? Math.min(5_000, Math.ceil(deadline - sentAt)) : 5_000);

@@ -1,4 +1,4 @@
-"""Holds a lock with the standard library alone, by the client rules in docs/http.md."""
+"""A minimal lock client that uses only the standard library and follows the client rules in docs/http.md."""
 
 import _thread
 import contextlib
@@ -14,11 +14,11 @@ TTL = 30
 
 
 def clock():
-    return time.clock_gettime(time.CLOCK_BOOTTIME)  # goes on while the machine sleeps
+    return time.clock_gettime(time.CLOCK_BOOTTIME)  # keeps running during suspend
 
 
 def post(path, body):
-    """The answer of a node. If there is none, the next node is to get the same request."""
+    """Returns the response body. If the node fails, switches to the next one and returns {} so that the caller retries."""
     try:
         connection = http.client.HTTPConnection(NODES[0], timeout=5)
         connection.request("POST", path, json.dumps(body))
@@ -37,14 +37,14 @@ def post(path, body):
 
 @contextlib.contextmanager
 def lock(name):
-    """Gives the fencing token, and a function that tells whether the lock is held: ask it before each write."""
+    """Yields the fencing token and a function that returns whether the lock is still held. Call it before each write."""
     request = {"id": uuid.uuid4().hex, "lock": name, "ttl_ms": TTL * 1000, "wait_ms": 3000}
     deadline, pid, done = 0, os.getpid(), threading.Event()
 
     def is_held():
         return clock() < deadline and not done.is_set() and os.getpid() == pid
 
-    def hold():  # takes the lock, keeps the place in the queue, renews, and hears of a loss
+    def hold():  # acquires the lock, keeps the queue position, renews, and detects a loss
         nonlocal deadline
         sent_at, result = clock(), post("/v1/hold", request)
         if result.get("state") in ("lost", "refused"):
@@ -60,7 +60,7 @@ def lock(name):
                 hold()
         finally:
             if not done.is_set():
-                _thread.interrupt_main()  # the lock is lost: the main thread gets a KeyboardInterrupt
+                _thread.interrupt_main()  # the lock is lost: raise KeyboardInterrupt in the main thread
 
     try:
         while not is_held():
@@ -69,7 +69,7 @@ def lock(name):
         yield request["token"], is_held
     finally:
         done.set()
-        end = clock() + TTL  # then it has run out by itself
+        end = clock() + TTL  # by then the lock has expired anyway
         while os.getpid() == pid and clock() < end and not post("/v1/release", {"id": request["id"]}):
             pass
 

@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// clockNoise is the most that two readings of different clocks differ by chance. No machine suspends for so short a time.
+// clockJitterMax is the largest difference between two clock readings that is treated as jitter. No suspend is this short.
 const clockJitterMax = 50 * time.Millisecond
 
-// suspendClock keeps running during suspend where the monotonic clock stops: it adds what the wall clock gains on that.
-// The larger of the two clocks would not do, because a corrected wall clock would revive a lost lock.
+// suspendClock is a monotonic clock that includes time spent in suspend, for systems whose monotonic clock does not. It treats any
+// forward jump of the wall clock as a suspend. Taking the maximum of the two clocks would be unsafe: setting the wall clock back could
+// then make an expired lock appear held again.
 type suspendClock struct {
 	read func() (monotonic, wall time.Duration)
 
 	mu           sync.Mutex
-	wallOffset   time.Duration // how far the wall clock is ahead, as far as that is accounted for
+	wallOffset   time.Duration // wall clock minus monotonic clock, as of the last adjustment
 	suspendedFor time.Duration
 }
 
@@ -37,12 +38,12 @@ func (c *suspendClock) now() time.Duration {
 	return monotonic + c.suspendedFor
 }
 
-// after returns now plus a duration, without overflow.
+// saturatingAdd returns now + duration, capped at the maximum duration.
 func saturatingAdd(now, duration time.Duration) time.Duration { return now + min(duration, never-now) }
 
 var processStart = time.Now()
 
-// readClocks returns the monotonic and the wall clock since the start of the process.
+// readClocks returns the time since process start according to the monotonic clock and the wall clock.
 func readClocks() (monotonic, wall time.Duration) {
 	now := time.Now()
 	return now.Sub(processStart), now.Round(0).Sub(processStart.Round(0))

@@ -10,7 +10,7 @@ const clockBoottime = 7 // CLOCK_BOOTTIME
 
 // systemClock returns a monotonic clock that keeps running during suspend.
 func systemClock() func() time.Duration {
-	if _, ok := boottime(); !ok { // such as in a sandbox that forbids the call
+	if _, ok := boottime(); !ok { // a sandbox may block the system call
 		return newSuspendClock(readClocks).now
 	}
 	return func() time.Duration {

@@ -11,33 +11,34 @@ import (
 	"time"
 )
 
-// Config says where the cluster is, and what its locks have in common. The zero value is for a node on this machine, such as
-// that of `leasehold dev`.
+// Config holds the cluster's addresses, the credentials, and the defaults for all locks. The zero value connects to a node on localhost,
+// such as the one that `leasehold dev` starts.
 type Config struct {
-	// Nodes are the HTTP addresses of all nodes, each as [http://|https://]HOST[:PORT][/PREFIX]. The client prefers the leader, and
-	// uses the others if it fails. An element may list several addresses, separated by commas, semicolons or white space.
+	// Nodes lists the HTTP addresses of all nodes, each as [http://|https://]HOST[:PORT][/PREFIX]. The client prefers the leader and
+	// fails over to the other nodes. An element may contain several addresses, separated by commas, semicolons or whitespace.
 	Nodes []string
-	// TLSCA is a file with the certificate of the cluster, as `leasehold secret ca` prints it. With it, TLS is the default.
+	// TLSCA is the path of the cluster's CA certificate, as printed by `leasehold secret ca`. If it is set, addresses without a scheme
+	// use TLS.
 	TLSCA string
-	// TokenFile has the access token that `leasehold access grant` prints. If the token is replaced there, the client notices.
-	// A token is only sent over TLS, or to this machine.
+	// TokenFile is the path of a file that contains the access token printed by `leasehold access grant`. The client rereads the file
+	// when the token is rejected, so tokens can be rotated without a restart. A token is only sent over TLS or to localhost.
 	TokenFile string
-	// Token is the access token itself. TokenFile has precedence.
+	// Token is the access token. It is ignored if TokenFile is set.
 	Token string
-	// Namespace of the locks. The default is "default".
+	// Namespace is the namespace of all locks. The default is "default".
 	Namespace string
-	// Owner is shown to others. The default is user@host:pid.
+	// Owner identifies this client to other clients and to operators. The default is user@host:pid.
 	Owner string
 	// TTL is how long locks stay held after a crash. The default is 30 s. See [TTL].
 	TTL time.Duration
-	// Logger gets lost locks, changes of leadership and trouble with nodes. The default is none.
+	// Logger receives messages about lost locks, leadership changes and failed requests. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
 const defaultTTL = 30 * time.Second
 
-// FromEnv returns the settings that all clients of Leasehold read from the environment: LEASEHOLD_HTTP, the nodes with commas
-// between them, LEASEHOLD_TLS_CA, LEASEHOLD_TOKEN_FILE or LEASEHOLD_TOKEN, and LEASEHOLD_NAMESPACE.
+// FromEnv builds a Config from the environment variables that all Leasehold clients use: LEASEHOLD_HTTP (comma-separated node addresses),
+// LEASEHOLD_TLS_CA, LEASEHOLD_TOKEN_FILE or LEASEHOLD_TOKEN, and LEASEHOLD_NAMESPACE.
 func FromEnv() Config {
 	config := Config{
 		TLSCA:     readEnv("LEASEHOLD_TLS_CA"),
@@ -46,17 +47,17 @@ func FromEnv() Config {
 	}
 	if nodes := readEnv("LEASEHOLD_HTTP"); nodes != "" {
 		if config.Nodes = splitEndpoints(nodes); len(config.Nodes) == 0 {
-			config.Nodes = []string{nodes} // New rejects it, instead of using the default address
+			config.Nodes = []string{nodes} // keep the invalid value, so that it fails validation instead of selecting the default address
 		}
 	}
-	// `leasehold lock` sets the same variable to a fencing token, for the command that it runs.
+	// Check the prefix, because `leasehold lock` uses the same variable to pass a fencing token to its child process.
 	if token := readEnv("LEASEHOLD_TOKEN"); strings.HasPrefix(token, "lht_") {
 		config.Token = token
 	}
 	return config
 }
 
-// variable returns a variable without the quotes and spaces that some env files leave around it.
+// readEnv returns an environment variable, stripped of the surrounding quotes and whitespace that some env files leave in.
 func readEnv(name string) string {
 	return strings.Trim(os.Getenv(name), "\"' \t\r\n")
 }

@@ -1,4 +1,4 @@
-// Package leasehold acquires locks from a Leasehold cluster. Only one program holds a lock at a time, on whichever machine.
+// Package leasehold is a client for Leasehold, a distributed lock service. Its locks provide mutual exclusion across machines.
 //
 //	locks := leasehold.New(leasehold.FromEnv())
 //	lock, err := locks.Acquire(ctx, "orders")
@@ -8,9 +8,9 @@
 //	defer lock.Release()
 //	return process(lock.Context(), lock.Token())
 //
-// A lock is renewed in the background until it is released. If it is lost, its context ends, so pass [Lock.Context] to all work under the
-// lock. Send the [Lock.Token] with each write, and let the storage reject a lower one than the greatest it has seen: only that stops
-// a program that was paused while it lost its lock.
+// A lock is renewed in the background until it is released. If it is lost, its context is canceled, so pass [Lock.Context] to all work
+// that the lock protects. Send [Lock.Token] with each write, and have the storage reject any token lower than the highest it has seen.
+// This is the only protection against a process that loses its lock while paused.
 //
-// [Locks.Do] and [Locks.Elect] acquire and release by themselves, for a job and for a leader.
+// [Locks.Do] and [Locks.Elect] handle acquiring and releasing, for one-off jobs and for leader election respectively.
 package leasehold

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// campaignPause is the time between two campaigns while no node can be reached.
+// campaignRetryDelay is the delay between campaigns while the cluster is unavailable.
 const campaignRetryDelay = time.Second
 
-// Do acquires a lock, calls work, and releases the lock. If the lock was lost before work returned, the error matches [ErrLost] even
-// if work returned nil, because somebody else may have done the same work.
+// Do acquires a lock, calls work, and releases the lock. If the lock was lost before work returned, the error matches [ErrLost] even if
+// work returned nil, because another holder may have done the same work.
 func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) error, options ...Option) error {
 	lock, err := l.Acquire(ctx, name, options...)
 	if err != nil {
@@ -27,9 +27,9 @@ func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) 
 	return fmt.Errorf("%w; the callback returned: %w", loss, err)
 }
 
-// run calls work and releases the lock. It returns the error of work, and apart from that whether the lock was lost.
+// runAndRelease calls work and then releases the lock. It returns work's error and, separately, the loss error if the lock was lost.
 func (l *Lock) runAndRelease(work func(context.Context) error) (err, loss error) {
-	defer l.Release() // also if work panics
+	defer l.Release() // in case work panics
 	err = work(l.Context())
 	if loss = l.Release(); !errors.Is(loss, ErrLost) {
 		loss = nil
@@ -37,12 +37,12 @@ func (l *Lock) runAndRelease(work func(context.Context) error) (err, loss error)
 	return err, loss
 }
 
-// Elect campaigns until this program leads, calls lead, and resigns when lead returns. If the leadership was lost meanwhile, it
-// campaigns again. Otherwise it returns the error of lead.
+// Elect campaigns until this process becomes the leader, calls lead, and resigns when lead returns. If leadership was lost while lead was
+// running, Elect campaigns again. Otherwise it returns lead's error.
 //
-// The context of lead is that of the lock: it ends when the leadership is lost, as [Lock.Context] describes, and [FromContext] returns
-// the lock with its fencing token. Campaigns continue while the cluster is unavailable. They end with ctx, or if the cluster rejects
-// the request.
+// The context passed to lead is the lock's context: it is canceled when leadership is lost (see [Lock.Context]), and [FromContext]
+// returns the lock and thus its fencing token. Elect keeps campaigning while the cluster is unavailable. It stops when ctx is done or the
+// cluster rejects the request.
 func (l *Locks) Elect(ctx context.Context, name string, lead func(context.Context) error, options ...Option) error {
 	for {
 		lock, err := l.Acquire(ctx, name, options...)
@@ -63,7 +63,7 @@ func (l *Locks) Elect(ctx context.Context, name string, lead func(context.Contex
 	}
 }
 
-// pause ends early if the context does.
+// sleep blocks until the duration has elapsed or ctx is done.
 func sleep(ctx context.Context, duration time.Duration) {
 	timer := time.NewTimer(duration)
 	defer timer.Stop()

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// campaign runs for election until the end of the test. It sends a leader's context when it leads, and waits for stop to return.
+// startCampaign runs Elect in the background until the test ends. Each time the client is elected, the callback sends its context on
+// leaders and then returns the next value sent on stop.
 func startCampaign(t *testing.T, locks *Locks) (leaders <-chan context.Context, stop chan<- error, result <-chan error) {
 	leading, stopping, done := make(chan context.Context), make(chan error), make(chan error, 1)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -32,7 +33,7 @@ func receive[T any](t *testing.T, description string, from <-chan T) T {
 	case got := <-from:
 		return got
 	case <-time.After(testTimeout):
-		t.Fatalf("no %s", description)
+		t.Fatalf("timed out waiting for %s", description)
 		panic("unreachable")
 	}
 }
@@ -45,8 +46,8 @@ func TestElectReturnsCallbackErrorAndResigns(t *testing.T) {
 	if FromContext(ctx).Token() != 1001 {
 		t.Fatal("the leader has no token")
 	}
-	// Also if it is an error of this package: it is about another lock.
-	leadErr := fmt.Errorf("of another lock: %w", ErrUnavailable)
+	// ErrUnavailable from the callback concerns a different lock, so Elect must return it instead of retrying.
+	leadErr := fmt.Errorf("another lock: %w", ErrUnavailable)
 	stop <- leadErr
 	if err := receive(t, "result", result); err != leadErr {
 		t.Fatalf("got %v", err)
@@ -54,7 +55,7 @@ func TestElectReturnsCallbackErrorAndResigns(t *testing.T) {
 	cluster.mu.Lock()
 	defer cluster.mu.Unlock()
 	if cluster.holder("scheduler") != nil {
-		t.Error("it has not resigned")
+		t.Error("the leader did not resign")
 	}
 }
 
@@ -78,13 +79,13 @@ func TestElectCampaignsAgainAfterLoss(t *testing.T) {
 func TestPartitionedLeaderStopsBeforeSuccessorStarts(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	// Each program reaches the cluster through a node of its own.
+	// Each candidate connects to a different node.
 	nodes := [2]*fakeNode{cluster.startNode(), cluster.startNode()}
 	first, clock := connectWithFakeClock(t, nodes[0])
 	leaders, stop, _ := startCampaign(t, first)
 	old := receive(t, "leader", leaders)
 	others, stopOther, _ := startCampaign(t, connect(t, nodes[1]))
-	cluster.waitUntil("the other one campaigns", func() bool { return cluster.waiterCount() == 1 })
+	cluster.waitUntil("the second candidate is queued", func() bool { return cluster.waiterCount() == 1 })
 
 	nodes[0].intercept(hang)
 	remaining := FromContext(old).Remaining()
@@ -93,16 +94,16 @@ func TestPartitionedLeaderStopsBeforeSuccessorStarts(t *testing.T) {
 	receive(t, "end of the leader's context", old.Done())
 	cluster.mu.Lock()
 	if cluster.waiterCount() != 1 {
-		t.Error("the other one leads, though the first one was only told to stop")
+		t.Error("the second candidate was elected within the stop margin")
 	}
 	cluster.mu.Unlock()
 
-	stop <- nil // it returns in time; its resignation does not reach the cluster
+	stop <- nil // the old leader stops in time, but its release does not reach the cluster
 	cluster.clock.advance(stopMarginMax / 2)
 	receive(t, "next leader", others)
 	stopOther <- nil
 	nodes[0].intercept(nil)
-	receive(t, "leader after that", leaders)
+	receive(t, "reelection of the first candidate", leaders)
 	stop <- nil
 }
 
@@ -113,9 +114,9 @@ func TestElectKeepsCampaigningThroughOutage(t *testing.T) {
 	node.intercept(respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`))
 	locks, clock := connectWithFakeClock(t, node)
 	leaders, stop, _ := startCampaign(t, locks)
-	cluster.waitUntil("it has asked", func() bool { return len(cluster.requests) > 1 })
+	cluster.waitUntil("the client has retried", func() bool { return len(cluster.requests) > 1 })
 	clock.advance(unreachableTimeout)
-	cluster.waitUntil("it gives up the wait", func() bool { return cluster.countRequests(releasePath) > 0 })
+	cluster.waitUntil("the first campaign is abandoned", func() bool { return cluster.countRequests(releasePath) > 0 })
 	node.intercept(nil)
 	receive(t, "leader", leaders)
 	stop <- nil
@@ -129,7 +130,7 @@ func TestElectReturnsWhenContextIsCanceled(t *testing.T) {
 	defer leader.Release()
 	ctx, cancel := context.WithCancel(testContext(t))
 	go func() {
-		cluster.waitUntil("it campaigns", func() bool { return cluster.waiterCount() == 1 })
+		cluster.waitUntil("the candidate is queued", func() bool { return cluster.waiterCount() == 1 })
 		cancel()
 	}()
 	var led atomic.Bool
@@ -153,6 +154,6 @@ func TestElectResignsWhenCallbackPanics(t *testing.T) {
 	cluster.mu.Lock()
 	defer cluster.mu.Unlock()
 	if len(cluster.holds) != 1 || cluster.holder("scheduler") != nil {
-		t.Error("it still leads")
+		t.Error("the leader did not resign")
 	}
 }

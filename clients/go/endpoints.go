@@ -12,7 +12,7 @@ import (
 
 const defaultPort = "7402"
 
-// splitEndpoints returns the entries of a list of node addresses.
+// splitEndpoints splits a list of node addresses at commas, semicolons and whitespace, and strips quotes.
 func splitEndpoints(list string) (entries []string) {
 	for _, entry := range strings.FieldsFunc(list, func(c rune) bool { return c == ',' || c == ';' || unicode.IsSpace(c) }) {
 		if entry = strings.Trim(entry, `"'`); entry != "" {
@@ -28,7 +28,7 @@ func (c Config) endpoints() ([]*url.URL, error) {
 		return []*url.URL{{Scheme: "http", Host: "127.0.0.1:" + defaultPort}}, nil
 	}
 	list := strings.Join(c.Nodes, ",")
-	// Checked before splitting: a password may contain a separator, and no error may show a part of it.
+	// Check before splitting: a password may contain a separator, and no part of it may appear in an error message.
 	if strings.Contains(list, "@") {
 		return nil, errors.New("leasehold: a node address contains a user name or password: set Token or TokenFile instead")
 	}
@@ -37,7 +37,7 @@ func (c Config) endpoints() ([]*url.URL, error) {
 		node, err := parseEndpoint(entry, c.TLSCA != "")
 		if err != nil {
 			if index := strings.IndexAny(entry, "?#"); index >= 0 {
-				entry = entry[:index+1] + "…" // a query may contain a token
+				entry = entry[:index+1] + "…" // redact the query, which may contain a token
 			}
 			return nil, fmt.Errorf("leasehold: %q is not a valid node address: %w: use [http://|https://]HOST[:PORT][/PREFIX]", entry, err)
 		}

@@ -7,37 +7,38 @@ import (
 	"time"
 )
 
-// The errors to compare with errors.Is. Those with details have a type for errors.As, too.
+// Sentinel errors for use with errors.Is. Some have a corresponding error type that provides details through errors.As.
 var (
-	// ErrHeld means that somebody else has the lock. See [HeldError].
+	// ErrHeld means that the lock has another holder. See [HeldError].
 	ErrHeld = errors.New("the lock is held")
-	// ErrLost means that the lock is no longer held, so somebody else may have it. See [LostError].
+	// ErrLost means that the lock is no longer held and may have a new holder. See [LostError].
 	ErrLost = errors.New("the lock was lost")
-	// ErrReleased is the cause of the end of [Lock.Context] after [Lock.Release].
+	// ErrReleased is the cancellation cause of [Lock.Context] after [Lock.Release].
 	ErrReleased = errors.New("the lock was released")
 	// ErrUnavailable means that no node could grant or release the lock. Try again later.
 	ErrUnavailable = errors.New("the cluster is unavailable")
-	// ErrDeadlock means that the wait for the lock would never end. See [DeadlockError].
+	// ErrDeadlock means that waiting for the lock would block forever. See [DeadlockError].
 	ErrDeadlock = errors.New("waiting would deadlock")
 	// ErrClosed means that [Locks.Close] was called.
 	ErrClosed = errors.New("the client is closed")
 )
 
-// HeldError says who has the lock. It matches [ErrHeld].
+// HeldError describes a lock that could not be acquired, and its holders. It matches [ErrHeld].
 type HeldError struct {
-	// Name of the lock that is not free.
+	// Name is the name of the unavailable lock.
 	Name string
-	// Holders may be empty: after [MaxWait], during a [LockDelay], or if the lock is about to go to the first in the queue.
+	// Holders lists the current holders. It may be empty if [MaxWait] elapsed, during a [LockDelay], or if the lock is about to be
+	// granted to the first waiter.
 	Holders []Holder
-	// Waiters is the length of the queue. After [MaxWait] it is the number of those who were ahead.
+	// Waiters is the length of the queue or, if [MaxWait] elapsed, the number of waiters ahead of this request.
 	Waiters int
-	// DelayLeft is the rest of a [LockDelay], during which nobody can acquire the lock.
+	// DelayLeft is the remaining [LockDelay], during which the lock cannot be acquired.
 	DelayLeft time.Duration
 
 	isTimeout bool
 }
 
-// Holder has a lock.
+// Holder describes a current holder of a lock.
 type Holder struct {
 	Owner    string `json:"owner"`
 	Metadata string `json:"metadata"`
@@ -69,16 +70,16 @@ func (e *HeldError) Error() string {
 // Is reports whether target is [ErrHeld].
 func (e *HeldError) Is(target error) bool { return target == ErrHeld }
 
-// LostError says why a lock was lost. It matches [ErrLost].
+// LostError describes why a lock was lost. It matches [ErrLost].
 type LostError struct {
-	// Names of the locks, all of which are lost.
+	// Names lists the lost locks. Locks that were acquired together are lost together.
 	Names []string
-	// Reason is expired, forced, released, cancelled, lease_closed or unknown.
+	// Reason is one of "expired", "forced", "released", "cancelled", "lease_closed" or "unknown".
 	Reason string
-	// Note is what an operator said who released the lock by force.
+	// Note is the message left by the operator who force-released the lock.
 	Note string
 
-	detail string // with the nodes
+	detail string // likely cause of an expiry, such as a failed request
 }
 
 var lossDescriptions = map[string]string{
@@ -108,14 +109,14 @@ func (e *LostError) Error() string {
 // Is reports whether target is [ErrLost].
 func (e *LostError) Is(target error) bool { return target == ErrLost }
 
-// DeadlockError matches [ErrDeadlock].
+// DeadlockError describes a wait that would never end. It matches [ErrDeadlock].
 type DeadlockError struct {
 	Name string
-	// Cycle says who waits for what. It is empty if the context belongs to a holder of the same lock.
+	// Cycle lists the waits that form the deadlock. It is empty if the context passed to Acquire already holds the lock.
 	Cycle []Wait
 }
 
-// Wait is one part of a deadlock.
+// Wait is one edge of a deadlock cycle: an owner and the lock that it is waiting for.
 type Wait struct {
 	Owner    string `json:"owner"`
 	WaitsFor string `json:"waits_for"`
@@ -135,10 +136,11 @@ func (e *DeadlockError) Error() string {
 // Is reports whether target is [ErrDeadlock].
 func (e *DeadlockError) Is(target error) bool { return target == ErrDeadlock }
 
-// RejectedError means that the cluster does not accept the request. Repeating it does not help.
+// RejectedError means that the cluster rejected the request. Retrying will not help.
 type RejectedError struct {
 	Names []string
-	// Reason is for programs, such as ACCESS_DENIED or LIMIT_REACHED. docs/reference/errors.md of Leasehold explains them.
+	// Reason is a machine-readable code, such as ACCESS_DENIED or LIMIT_REACHED. See docs/reference/errors.md in the Leasehold
+	// repository.
 	Reason  string
 	Message string
 }

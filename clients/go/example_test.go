@@ -75,13 +75,13 @@ func ExampleLocks_Do() {
 func ExampleLocks_Elect() {
 	err := locks.Elect(ctx, "scheduler", func(ctx context.Context) error {
 		log.Print("leading")
-		<-ctx.Done() // the leadership is lost, or the program ends
+		<-ctx.Done() // leadership was lost, or the program is shutting down
 		return ctx.Err()
 	})
 	log.Print(err)
 }
 
-// Half of a transfer must be undone even if the lock is lost.
+// A partial transfer must be rolled back even if the lock is lost.
 func ExampleLock_Context() {
 	transfer := func(ctx context.Context, token int64) error { return nil }
 	undo := func(ctx context.Context, token int64) error { return nil }
@@ -92,7 +92,7 @@ func ExampleLock_Context() {
 	}
 	defer lock.Release()
 	if err := transfer(lock.Context(), lock.Token()); err != nil {
-		// The storage compares the token, because somebody else may have the lock by now.
+		// The lock may have a new holder by now, so the storage must check the token.
 		err = undo(context.WithoutCancel(lock.Context()), lock.Token())
 		log.Print(err)
 	}

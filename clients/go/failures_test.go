@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// suspendable returns a client whose clock can skip time.
+// connectWithFakeClock returns a client and a clock that the test can advance to simulate a suspend.
 func connectWithFakeClock(t *testing.T, nodes ...*fakeNode) (*Locks, *fakeClock) {
 	t.Helper()
 	locks, clock := connect(t, nodes...), &fakeClock{}
@@ -20,27 +20,27 @@ func connectWithFakeClock(t *testing.T, nodes ...*fakeNode) (*Locks, *fakeClock)
 	return locks, clock
 }
 
-// nodeOf returns the node that was asked by this request.
+// nodeForRequest returns the node that received the request with the given index.
 func (c *fakeCluster) nodeForRequest(index int) *fakeNode {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.requests[index].node
 }
 
-// waitLost waits for the end of a lock, and returns its cause.
+// waitForLoss waits until the lock's context is canceled, checks that the lock is lost, and returns the cause.
 func waitForLoss(t *testing.T, lock *Lock) *LostError {
 	t.Helper()
 	select {
 	case <-lock.Context().Done():
 	case <-time.After(testTimeout):
-		t.Fatal("the context of the lock does not end")
+		t.Fatal("the lock's context was not canceled")
 	}
 	var lost *LostError
 	if cause := context.Cause(lock.Context()); !errors.Is(cause, ErrLost) || !errors.As(cause, &lost) {
 		t.Fatalf("the cause is %v", cause)
 	}
 	if lock.Err() != error(lost) || lock.Remaining() != 0 {
-		t.Fatalf("the lock says %v, %s left", lock.Err(), lock.Remaining())
+		t.Fatalf("Err() = %v, %s left", lock.Err(), lock.Remaining())
 	}
 	return lost
 }
@@ -48,10 +48,10 @@ func waitForLoss(t *testing.T, lock *Lock) *LostError {
 func TestLockSurvivesNodeFailure(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*fakeNode){
-		"killed":              (*fakeNode).kill,
-		"hangs":               func(n *fakeNode) { n.intercept(hang) },
-		"without a leader":    func(n *fakeNode) { n.intercept(respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`)) },
-		"behind a login page": func(n *fakeNode) { n.intercept(respondWith(200, "<html>Please log in</html>")) },
+		"killed":               (*fakeNode).kill,
+		"hangs":                func(n *fakeNode) { n.intercept(hang) },
+		"has no leader":        func(n *fakeNode) { n.intercept(respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`)) },
+		"returns a login page": func(n *fakeNode) { n.intercept(respondWith(200, "<html>Please log in</html>")) },
 	} {
 		fail := fail
 		t.Run(name, func(t *testing.T) {
@@ -82,18 +82,18 @@ func TestLossIsReportedBeforeLeaseExpires(t *testing.T) {
 
 	remaining := lock.Remaining()
 	clock.advance(remaining)
-	cluster.clock.advance(remaining + stopMarginMax/2) // for the work to stop
+	cluster.clock.advance(remaining + stopMarginMax/2) // still within the stop margin
 	if lost := waitForLoss(t, lock); lost.Reason != "expired" || !strings.Contains(lost.Error(), "no majority") {
 		t.Fatalf("got %v", lost)
 	}
 	cluster.mu.Lock()
 	defer cluster.mu.Unlock()
 	if cluster.holder("orders") == nil {
-		t.Fatal("somebody else could have acquired the lock")
+		t.Fatal("the lease expired before the loss was reported")
 	}
 	node.interceptor = nil
 
-	// A lost lock is not renewed, even if nobody releases it.
+	// A lost lock must not be renewed, even if it is never released.
 	requests := func() int {
 		lock.hold.mu.Lock()
 		defer lock.hold.mu.Unlock()
@@ -121,12 +121,12 @@ func TestForceReleaseCancelsContextWithNote(t *testing.T) {
 		t.Fatalf("got %+v", lost)
 	}
 	if ctx.Err() != nil {
-		t.Fatal("the context of the caller has ended")
+		t.Fatal("the parent context was canceled")
 	}
 	if err := lock.Release(); !errors.Is(err, ErrLost) {
-		t.Fatalf("the release returns %v", err)
+		t.Fatalf("Release() = %v", err)
 	}
-	// The next lock is another one, and as good as the first.
+	// Reacquiring yields a new grant, which the earlier loss does not affect.
 	reacquired := acquire(t, locks, "orders")
 	if reacquired.Token() <= lock.Token() || reacquired.Context().Err() != nil {
 		t.Fatalf("token %d after %d: %v", reacquired.Token(), lock.Token(), reacquired.Err())
@@ -145,7 +145,7 @@ func TestContextErrReportsLossImmediatelyAfterSuspend(t *testing.T) {
 	defer cancel()
 	clock.advance(time.Hour)
 	if lock.Context().Err() == nil || child.Err() == nil {
-		t.Fatal("the context goes on")
+		t.Fatal("the context was not canceled")
 	}
 	if lost := waitForLoss(t, lock); lost.Reason != "expired" || !strings.Contains(lost.Error(), "suspended") {
 		t.Fatalf("got %v", lost)
@@ -165,11 +165,11 @@ func TestWaiterRequeuesAfterSessionExpiry(t *testing.T) {
 		}
 		done <- err
 	}()
-	cluster.waitUntil("it waits", func() bool { return cluster.waiterCount() == 1 })
+	cluster.waitUntil("the request is queued", func() bool { return cluster.waiterCount() == 1 })
 	cluster.mu.Lock()
 	cluster.endHold(cluster.holds[1].id, "expired", "")
 	cluster.mu.Unlock()
-	cluster.waitUntil("it waits again", func() bool { return cluster.waiterCount() == 1 })
+	cluster.waitUntil("the request is queued again", func() bool { return cluster.waiterCount() == 1 })
 	first.Release()
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -183,7 +183,7 @@ func TestAcquireDoesNotReturnExpiredGrant(t *testing.T) {
 	locks, clock := connectWithFakeClock(t, node)
 	node.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path == holdPath && clock.offset.Load() == 0 {
-			clock.advance(time.Hour) // between the request and its answer
+			clock.advance(time.Hour) // suspend between the request and its response
 		}
 		return false
 	})
@@ -209,7 +209,7 @@ func TestDoAndReleaseReturnErrLostAfterLoss(t *testing.T) {
 			t.Fatalf("after %v: %v", result, err)
 		}
 	}
-	// A loss that only the release finds out.
+	// Here the loss is first reported by the response to the release.
 	lock := acquire(t, locks, "orders", TTL(24*time.Hour))
 	cluster.forceRelease("orders", "")
 	if err := lock.Release(); !errors.Is(err, ErrLost) {
@@ -227,7 +227,7 @@ func TestUnconfirmedReleaseIsRetriedInBackground(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	if lock.Context().Err() == nil {
-		t.Fatal("the context goes on")
+		t.Fatal("the context was not canceled")
 	}
 	node.intercept(nil)
 	cluster.waitUntil("the lock is free", func() bool { return cluster.holder("orders") == nil })
@@ -238,7 +238,7 @@ func TestAcquireReturnsErrUnavailableWhenNodeIsDown(t *testing.T) {
 	cluster := newFakeCluster(t)
 	dead := cluster.startNode()
 	dead.kill()
-	// connect returns a client, and calls then after its first failure.
+	// connect returns a client, and calls afterFailure once its first request has failed.
 	connect := func(afterFailure func(*fakeClock)) *Locks {
 		failures, clock := newFailureLog("refused"), &fakeClock{}
 		locks := cluster.connect(Config{Nodes: []string{dead.address}, Logger: slog.New(failures)})
@@ -261,7 +261,7 @@ func TestAcquireReturnsErrUnavailableWhenNodeIsDown(t *testing.T) {
 	}
 }
 
-// failures is a log that reports requests without an answer, if their error has this text.
+// failureLog is a slog.Handler that signals seen when a request fails with an error that contains substring.
 type failureLog struct {
 	substring string
 	seen      chan struct{}
@@ -313,14 +313,14 @@ func TestPlainLongPollsAreBounded(t *testing.T) {
 			defer wg.Done()
 			results <- locks.Do(testContext(t), "orders", func(context.Context) error {
 				if !criticalSection.TryLock() {
-					return fmt.Errorf("two hold the lock")
+					return fmt.Errorf("two holders at the same time")
 				}
 				defer criticalSection.Unlock()
 				return nil
 			})
 		}()
 	}
-	cluster.waitUntil("all wait", func() bool { return cluster.waiterCount() == waiters })
+	cluster.waitUntil("all requests are queued", func() bool { return cluster.waiterCount() == waiters })
 	longPolling := map[any]bool{}
 	cluster.mu.Lock()
 	for _, request := range cluster.requests {

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// fakeCluster is what several nodes know together: exclusive locks in fair queues, as docs/http.md describes them.
+// fakeCluster is the state shared by a set of fake nodes. It implements exclusive locks with FIFO queues, as specified in docs/http.md.
 type fakeCluster struct {
 	t     *testing.T
 	clock fakeClock
@@ -24,7 +24,7 @@ type fakeCluster struct {
 	mu        sync.Mutex
 	changed   *sync.Cond
 	lastToken int
-	holds     []*fakeHold // in the order in which they came
+	holds     []*fakeHold // in arrival order
 	requests  []recordedRequest
 }
 
@@ -32,12 +32,12 @@ type fakeHold struct {
 	id, owner string
 	names     []string
 	token     int
-	reason    string // why it has ended
+	reason    string // why the hold ended; empty while it is active
 	note      string
 	expiresAt time.Duration
 }
 
-// fakeClock runs like the real one, and can skip time.
+// fakeClock follows real time, and can also be advanced manually.
 type fakeClock struct{ offset atomic.Int64 }
 
 func (c *fakeClock) now() time.Duration {
@@ -45,7 +45,7 @@ func (c *fakeClock) now() time.Duration {
 }
 func (c *fakeClock) advance(duration time.Duration) { c.offset.Add(int64(duration)) }
 
-// asked is a request to a node.
+// recordedRequest is a request that a fake node received.
 type recordedRequest struct {
 	node *fakeNode
 	path string
@@ -58,10 +58,10 @@ func newFakeCluster(t *testing.T) *fakeCluster {
 	return c
 }
 
-// mood is how a node answers.
-type interceptor func(w http.ResponseWriter, r *http.Request) (isAnswered bool)
+// interceptor runs before a fake node's handler. If it returns true, the handler is skipped.
+type interceptor func(w http.ResponseWriter, r *http.Request) (isHandled bool)
 
-// fakeNode is one node on a port of its own.
+// fakeNode is an HTTP server for a fakeCluster, listening on its own port.
 type fakeNode struct {
 	cluster *fakeCluster
 	server  *httptest.Server
@@ -71,7 +71,7 @@ type fakeNode struct {
 	killed      chan struct{}
 
 	// Guarded by cluster.mu.
-	upgradeInterceptor interceptor // replaces mood for the upgrade
+	upgradeInterceptor interceptor // if set, overrides interceptor for WebSocket upgrades
 	isLeader           bool
 	sockets            map[net.Conn]bool
 }
@@ -94,11 +94,11 @@ func (c *fakeCluster) startNode(configure ...func(*httptest.Server)) *fakeNode {
 	return n
 }
 
-// reservations keeps the connections of reservePort from the garbage collector, which would close them.
+// portReservations keeps reservePort's connections reachable, because the garbage collector would otherwise close them.
 var portReservations sync.Map
 
-// reservePort keeps the listener's port in use until the process exits. Clients keep retrying a killed node, and must not
-// reach the node of another test there.
+// reservePort keeps the listener's port in use until the process exits. Clients keep retrying a killed node, and must not reach another
+// test's node on the same port.
 func (c *fakeCluster) reservePort(listener net.Listener) {
 	dialed, err := net.Dial("tcp", listener.Addr().String())
 	if err != nil {
@@ -111,7 +111,7 @@ func (c *fakeCluster) reservePort(listener net.Listener) {
 	portReservations.Store(dialed, accepted)
 }
 
-// kill closes the port and all connections, as when a node dies.
+// kill simulates a crash by closing the listener and all connections.
 func (n *fakeNode) kill() {
 	n.cluster.mu.Lock()
 	select {
@@ -135,13 +135,13 @@ func (n *fakeNode) intercept(intercept interceptor) {
 	n.interceptor = intercept
 }
 
-// hangs accepts requests and never answers.
+// hang is an interceptor that never responds.
 func hang(_ http.ResponseWriter, r *http.Request) bool {
 	<-r.Context().Done()
 	return true
 }
 
-// says answers everything with this.
+// respondWith returns an interceptor that sends a fixed response to every request.
 func respondWith(status int, text string) interceptor {
 	return func(w http.ResponseWriter, _ *http.Request) bool {
 		w.WriteHeader(status)
@@ -150,7 +150,7 @@ func respondWith(status int, text string) interceptor {
 	}
 }
 
-// keepsLocks rejects releases only.
+// failReleases is an interceptor that fails releases with a 503 and lets other requests through.
 func failReleases(w http.ResponseWriter, r *http.Request) bool {
 	return r.URL.Path == releasePath && respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`)(w, r)
 }
@@ -193,7 +193,7 @@ func (c *fakeCluster) handleRelease(id string) any {
 	return map[string]any{"released": true}
 }
 
-// hold answers once there is something to tell, or after wait_ms.
+// handleHold responds as soon as the hold is granted, refused or lost, or when wait_ms has elapsed.
 func (c *fakeCluster) handleHold(body map[string]any, r *http.Request) any {
 	ttl := time.Duration(body["ttl_ms"].(float64)) * time.Millisecond
 	wait, mayQueue := body["wait_ms"].(float64)
@@ -277,7 +277,7 @@ func (c *fakeCluster) holder(name string) *fakeHold {
 	return nil
 }
 
-// isFree reports whether nobody has the locks of a hold, or is ahead of it.
+// isFree reports whether none of h's locks has a holder or an earlier waiter.
 func (c *fakeCluster) isFree(h *fakeHold) bool {
 	for _, name := range h.names {
 		if c.holder(name) != nil {
@@ -325,14 +325,14 @@ func (c *fakeCluster) endHold(id, reason, note string) string {
 	return h.reason
 }
 
-// force takes a lock from its holder, as an operator does.
+// forceRelease simulates an operator force-releasing the lock.
 func (c *fakeCluster) forceRelease(name, note string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.endHold(c.holder(name).id, "forced", note)
 }
 
-// until waits for a condition of the cluster, which is locked meanwhile.
+// waitUntil blocks until condition returns true, and fails the test on timeout. The condition is evaluated with c.mu held.
 func (c *fakeCluster) waitUntil(description string, condition func() bool) {
 	c.t.Helper()
 	deadline := time.Now().Add(testTimeout)
@@ -341,13 +341,13 @@ func (c *fakeCluster) waitUntil(description string, condition func() bool) {
 	defer c.mu.Unlock()
 	for !condition() {
 		if time.Now().After(deadline) {
-			c.t.Fatalf("it never happens that %s; the nodes were asked %d times", description, len(c.requests))
+			c.t.Fatalf("timed out waiting until %s; the nodes received %d requests", description, len(c.requests))
 		}
 		c.changed.Wait()
 	}
 }
 
-// count returns how many requests with this path there were.
+// countRequests returns the number of requests received for the given path.
 func (c *fakeCluster) countRequests(path string) int {
 	count := 0
 	for _, request := range c.requests {
@@ -358,7 +358,7 @@ func (c *fakeCluster) countRequests(path string) int {
 	return count
 }
 
-// testMax is how long a test waits for what must happen.
+// testTimeout bounds how long a test waits for an expected event.
 const testTimeout = 30 * time.Second
 
 func toJSON(value any) string {

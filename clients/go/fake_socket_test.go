@@ -12,7 +12,7 @@ import (
 	"net/http/httptest"
 )
 
-// accepts leaves the request to the node.
+// passThrough is an interceptor that lets every request through.
 func passThrough(http.ResponseWriter, *http.Request) bool { return false }
 
 func (n *fakeNode) interceptUpgrade(upgrade interceptor) {
@@ -29,7 +29,7 @@ func (n *fakeNode) closeSockets() {
 	}
 }
 
-// connect serves a WebSocket. Each call goes through serve, as a request with the method GET.
+// serveWebSocket handles an upgrade and serves the connection. Each call is passed to serve as a GET request.
 func (n *fakeNode) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	c := n.cluster
 	c.mu.Lock()
@@ -102,7 +102,7 @@ func nodeFrame(flags byte, payload string) []byte {
 	return append(header, payload...)
 }
 
-// readClientFrame returns the unmasked payload, or nil after an error.
+// readClientFrame reads one frame and returns its unmasked payload, or nil on error.
 func readClientFrame(in *bufio.Reader) []byte {
 	read := func(count int) []byte {
 		data := make([]byte, count)

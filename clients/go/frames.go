@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// The opcodes, flags and close codes of RFC 6455.
+// WebSocket opcodes, flags and close codes (RFC 6455), and size limits.
 const (
 	opContinuation, opText  = 0, 1
 	opClose, opPing, opPong = 8, 9, 10
@@ -25,21 +25,21 @@ const (
 
 var errMalformed = errors.New("the WebSocket does not follow the Leasehold protocol")
 
-// closeError is the code of a close frame from the node.
+// closeError is the status code of a close frame received from the node.
 type closeError int
 
 func (code closeError) Error() string {
 	return fmt.Sprintf("the node closed the connection with code %d", int(code))
 }
 
-// frameReader joins frames to messages.
+// frameReader reassembles WebSocket frames into messages.
 type frameReader struct {
 	in     *bufio.Reader
 	onPing func(payload []byte)
 	buffer []byte
 }
 
-// next returns the next text message, which is valid until the next call.
+// next returns the next text message. The slice is valid only until the following call.
 func (r *frameReader) next() ([]byte, error) {
 	r.buffer = r.buffer[:0]
 	for expected := byte(opText); ; {
@@ -99,11 +99,12 @@ func (r *frameReader) readHeader() (flags byte, length uint64, err error) {
 	return flags, length, err
 }
 
-// sealFrame turns buffer[frameHeaderMax:] into a masked frame, in place. The bytes before the payload are overwritten.
+// encodeFrame turns the payload in buffer[frameHeaderMax:] into a masked frame, in place. The header overwrites the bytes that precede
+// the payload.
 func encodeFrame(buffer []byte, opcode byte, random io.Reader) []byte {
 	payload, mask := buffer[frameHeaderMax:], buffer[frameHeaderMax-4:frameHeaderMax]
 	if _, err := io.ReadFull(random, mask); err != nil {
-		panic(err) // the id of the hold has come from the same source
+		panic(err) // the same source has already supplied the hold's ID
 	}
 	var frame []byte
 	switch length := len(payload); {

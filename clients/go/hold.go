@@ -17,44 +17,46 @@ import (
 )
 
 const (
-	// The context of a lock ends before its lease does, by this part of the TTL: the work can stop before others get the lock.
+	// A lock's context is canceled TTL/stopMarginDivisor (at most stopMarginMax) before the local deadline, which gives the work time to
+	// stop before another client can acquire the lock.
 	stopMarginDivisor, stopMarginMax = 6, 5 * time.Second
-	// Holds that wait for their first response, with and without a WebSocket. In a larger burst, responses would be late, and the
-	// repeated requests would add to the load.
+	// Maximum number of holds awaiting their first response, over a WebSocket and over plain HTTP. A larger burst would cause timeouts,
+	// and the retries would add to the load.
 	startingHoldsMax, plainStartingHoldsMax = 1024, 50
-	// Each plain long poll occupies a connection. Held locks, which only detect a loss sooner with one, may use half of them.
+	// Maximum number of long polls over plain HTTP, where each occupies a connection. Held locks may use only half of them, because for a
+	// held lock a long poll merely detects a loss sooner.
 	longPollsMax = 100
 )
 
-// hold connects a machine with the transport and with its user. It has no goroutine or timer of its own.
+// hold drives a stateMachine, connecting it to the transport and to the application. It has no goroutine or timer of its own.
 type hold struct {
 	client  *Locks
 	names   []string
-	settled chan struct{} // closed once the hold no longer waits
+	settled chan struct{} // closed when the hold leaves stateWaiting
 	entry   schedulerEntry
 
 	mu            sync.Mutex
 	machine       stateMachine
-	firstNode     int           // the node that the machine counts as 0
-	leader        *socket       // the last leader that the hold has moved to
-	lastResponder *node         // sent the last response
-	calls         []*call       // in flight
-	wakeAt        time.Duration // the schedule wakes the hold no later than this
+	firstNode     int           // index in transport.nodes of the state machine's node 0
+	leader        *socket       // the leader that the hold last moved to
+	lastResponder *node         // the node that sent the last response
+	calls         []*call       // calls in flight
+	wakeAt        time.Duration // the scheduler wakes the hold no later than this
 
 	startTicket, longPollTicket ticket
 
-	doneCond  sync.Cond     // signalled when the machine is over, and at timeoutAt
-	timeoutAt time.Duration // the earliest limit of the goroutines in waitOver
+	doneCond  sync.Cond     // signaled when the state machine is done, and at timeoutAt
+	timeoutAt time.Duration // earliest deadline of the goroutines in waitUntilDone
 
-	doneWaiters   int     // goroutines in waitOver
-	delayedSocket *socket // waits for resume before it writes
+	doneWaiters   int     // number of goroutines in waitUntilDone
+	delayedSocket *socket // socket whose writes are delayed until liftWriteDelay
 
 	isSettled    bool
-	isReleased   bool                    // by the user; with AtLeast, the machine may still hold the locks
-	isBackground bool                    // listed in Locks.releases
-	cancel       context.CancelCauseFunc // ends the context of the lock
-	loss         *LostError              // set once the user has lost the locks; nothing renews them from then on
-	pendingLogs  []func()                // written by unlock: a slow log must not delay renewals
+	isReleased   bool                    // released by the application; with AtLeast, the locks may still be held
+	isBackground bool                    // registered in Locks.releases
+	cancel       context.CancelCauseFunc // cancels the lock's context
+	loss         *LostError              // set once the locks are considered lost; renewals then stop
+	pendingLogs  []func()                // run after mu is unlocked, so that a slow logger cannot delay renewals
 }
 
 func newHold(client *Locks, spec *acquireSpec) *hold {
@@ -70,7 +72,7 @@ func newHold(client *Locks, spec *acquireSpec) *hold {
 func (h *hold) start(spec *acquireSpec, now, deadline time.Duration) bool {
 	var random [16]byte
 	if _, err := rand.Read(random[:]); err != nil {
-		panic(err) // a system without randomness can have no locks
+		panic(err) // hold IDs must be unique, which requires randomness
 	}
 	var id [32]byte
 	hex.Encode(id[:], random[:])
@@ -95,7 +97,8 @@ func (h *hold) unlock() {
 	}
 }
 
-// unlockShared replaces unlock on the goroutines that serve all holds, which must not wait for the log.
+// unlockAndLogAsync is like unlock, but logs on a new goroutine. It is used on goroutines shared by all holds, which must not block on
+// the logger.
 func (h *hold) unlockAndLogAsync() {
 	if h.pendingLogs == nil {
 		h.mu.Unlock()
@@ -108,7 +111,7 @@ func (h *hold) log(level slog.Level, message string, attributes ...any) {
 	h.pendingLogs = append(h.pendingLogs, func() { h.client.log.Log(context.Background(), level, message, attributes...) })
 }
 
-// wake does what is due.
+// wake advances the hold when its scheduled time arrives or it is granted a semaphore slot.
 func (h *hold) wake() {
 	h.mu.Lock()
 	defer h.unlockAndLogAsync()
@@ -116,7 +119,7 @@ func (h *hold) wake() {
 	h.step(h.client.now())
 }
 
-// receive handles the response to a call.
+// onResponse passes a call's response to the state machine.
 func (h *hold) onResponse(c *call, status int, body *response, now time.Duration) {
 	h.mu.Lock()
 	defer h.unlockAndLogAsync()
@@ -132,7 +135,7 @@ func (h *hold) onResponse(c *call, status int, body *response, now time.Duration
 	}
 }
 
-// fail handles a call that will get no response.
+// onFailure handles a call that ended without a response.
 func (h *hold) onFailure(c *call, err error) {
 	h.mu.Lock()
 	defer h.unlockAndLogAsync()
@@ -148,18 +151,18 @@ func (h *hold) onFailure(c *call, err error) {
 	h.step(now)
 }
 
-// release gives up the locks, or the wait for them. It does not wait for the cluster.
+// release releases the locks or cancels the wait for them, without waiting for the cluster's response.
 func (h *hold) release() {
 	h.mu.Lock()
 	defer h.unlock()
-	h.liftWriteDelay() // Acquire may have chosen the end of its context over settled
+	h.liftWriteDelay() // Acquire may have seen ctx.Done() instead of settled
 	now := h.client.now()
 	h.markReleased(now)
 	h.machine.release(now)
 	h.step(now)
 }
 
-// releaseInBackground is like release, and makes the client's next acquires of the same locks wait for the result.
+// releaseInBackground is like release, but also makes this client's later acquires of the same locks wait for the release to finish.
 func (h *hold) releaseInBackground() {
 	h.mu.Lock()
 	if !h.machine.isDone {
@@ -170,7 +173,7 @@ func (h *hold) releaseInBackground() {
 	h.release()
 }
 
-// abandon stops all attempts to reach the cluster.
+// abandon ends the hold without sending any further requests.
 func (h *hold) abandon() {
 	h.mu.Lock()
 	defer h.unlock()
@@ -178,7 +181,7 @@ func (h *hold) abandon() {
 	h.step(h.client.now())
 }
 
-// waitOver waits until the cluster has nothing of the hold any more. It returns false if the limit passes or ctx ends first.
+// waitUntilDone blocks until the state machine is done. It returns false if the timeout elapses or ctx is done first.
 func (h *hold) waitUntilDone(ctx context.Context, timeout time.Duration) bool {
 	if ctx.Done() != nil {
 		defer context.AfterFunc(ctx, func() {
@@ -193,7 +196,7 @@ func (h *hold) waitUntilDone(ctx context.Context, timeout time.Duration) bool {
 	return h.waitUntilDoneLocked(ctx, now, saturatingAdd(now, timeout))
 }
 
-// err returns why the locks are not held at this moment. It asks the clock, not the network.
+// err returns nil if the locks are currently held, and otherwise the reason. It checks the local clock and does not wait for the cluster.
 func (h *hold) err() error {
 	h.mu.Lock()
 	defer h.unlock()
@@ -209,7 +212,7 @@ func (h *hold) err() error {
 	return nil
 }
 
-// left returns for how long the locks are held if nothing renews them.
+// remaining returns the time until the lock's context is canceled, assuming no further renewal succeeds.
 func (h *hold) remaining() time.Duration {
 	if h.err() != nil {
 		return 0
@@ -219,7 +222,7 @@ func (h *hold) remaining() time.Duration {
 	return max(h.stopAt()-h.client.now(), 0)
 }
 
-// The following need h.mu.
+// The methods below require h.mu to be held.
 
 func (h *hold) step(now time.Duration) {
 	m := &h.machine
@@ -271,14 +274,14 @@ func (h *hold) markReleased(now time.Duration) {
 	h.checkLoss(now)
 	h.isReleased = true
 	if h.cancel != nil {
-		h.cancel(ErrReleased) // unless they are lost: only the first cause counts
+		h.cancel(ErrReleased) // no effect after a loss: the first cause wins
 	}
 }
 
 func (h *hold) waitUntilDoneLocked(ctx context.Context, now, deadline time.Duration) bool {
 	for !h.machine.isDone && now < deadline {
 		select {
-		case <-ctx.Done(): // the Err method of a lock's context would take the mutex of a hold
+		case <-ctx.Done(): // avoid ctx.Err(), because lockContext.Err would lock a hold's mutex
 			return false
 		default:
 		}
@@ -294,7 +297,8 @@ func (h *hold) waitUntilDoneLocked(ctx context.Context, now, deadline time.Durat
 	return h.machine.isDone
 }
 
-// resume must be called by each goroutine that a response may have woken: after settled is closed, and after ended.Wait.
+// liftWriteDelay ends the write delay that onResponse started. Every goroutine that a response may have woken must call it: after settled
+// is closed, and after doneCond.Wait returns.
 func (h *hold) liftWriteDelay() {
 	if h.delayedSocket != nil {
 		h.delayedSocket.allowWrites()
@@ -307,7 +311,8 @@ func (h *hold) removeCall(c *call, now time.Duration) {
 	h.checkLoss(now)
 }
 
-// checkLoss ends the context of locks that are lost, or about to be. It reports whether they are.
+// checkLoss reports whether the locks are lost or within the stop margin of expiring. If so, it records the loss and cancels the lock's
+// context.
 func (h *hold) checkLoss(now time.Duration) bool {
 	m := &h.machine
 	m.checkDeadlines(now)
@@ -333,7 +338,7 @@ func (h *hold) stopAt() time.Duration {
 	return h.machine.localDeadline - min(h.machine.ttl/stopMarginDivisor, stopMarginMax)
 }
 
-// reschedule only ever moves the wake-up forward: most holds end before it, and an early one is harmless.
+// reschedule moves the hold's wake-up earlier if needed, but never later: most holds finish first, and a spurious wake-up is harmless.
 func (h *hold) reschedule(now time.Duration) {
 	wakeAt := h.machine.wakeAt()
 	if h.machine.state == stateHeld {
@@ -349,7 +354,8 @@ func (h *hold) reschedule(now time.Duration) {
 	}
 }
 
-// reportLate must run before the machine repeats a late request, so that the repetition avoids the unresponsive address.
+// reportOverdueCall notifies the transport if the current request has timed out. It must run before the state machine retries, so that
+// the retry avoids the unresponsive address.
 func (h *hold) reportOverdueCall(now time.Duration) {
 	for _, c := range h.calls {
 		if c.request == h.machine.current && now >= c.overdueAt {
@@ -358,8 +364,8 @@ func (h *hold) reportOverdueCall(now time.Duration) {
 	}
 }
 
-// moveToLeader moves the hold between two requests, so that the connection to a follower can close. It does so once per leader:
-// a hold that the leader fails to serve stays at the next node.
+// moveToLeader switches the hold to the leader between requests, so that the connection to a follower can be closed. It switches only
+// once per leader: a hold that fails over from the leader does not move back.
 func (h *hold) moveToLeader() {
 	m := &h.machine
 	if leader := h.client.transport.leader.Load(); leader != nil && leader != h.leader && m.isNodeResponsive && len(m.inFlight) == 0 {
@@ -385,7 +391,7 @@ func (h *hold) acquireSlots() {
 	case m.state == stateWaiting:
 		m.mayLongPoll = client.longPollSlots.acquire(h, &h.longPollTicket, longPollsMax)
 	default:
-		if !h.isSettled { // its slot goes to the next waiter
+		if !h.isSettled { // just granted: pass the slot to the next waiter
 			client.longPollSlots.release(&h.longPollTicket, longPollsMax)
 		}
 		m.mayLongPoll = client.longPollSlots.tryAcquire(&h.longPollTicket, longPollsMax/2)
@@ -395,7 +401,7 @@ func (h *hold) acquireSlots() {
 func (h *hold) releaseSlots() {
 	m := &h.machine
 	if m.state == stateFailed && m.reason == "unreachable" {
-		h.client.startSlots.release(&h.startTicket, math.MaxInt) // otherwise each batch of holds would take 10 s to fail
+		h.client.startSlots.release(&h.startTicket, math.MaxInt) // admit all queued holds, or each batch would take another 10 s to fail
 	} else if m.state != stateWaiting || m.isQueued() {
 		h.client.startSlots.release(&h.startTicket, h.startingLimit())
 	}
@@ -417,7 +423,7 @@ func (h *hold) send(r *request) {
 	h.client.transport.send(c)
 }
 
-// refusal returns why the locks were not granted.
+// acquireError returns the error that explains why the locks were not granted.
 func (h *hold) acquireError() error {
 	m, names := &h.machine, strings.Join(h.names, ", ")
 	switch {
@@ -438,7 +444,7 @@ func (h *hold) acquireError() error {
 	return ErrClosed
 }
 
-// trouble returns what was last wrong with the nodes.
+// describeFailure describes the most informative recent request failure, for use in error messages.
 func (h *hold) describeFailure() string {
 	failure := h.machine.worstFailure
 	if failure.message == "" {
@@ -447,13 +453,13 @@ func (h *hold) describeFailure() string {
 	return h.node(failure.node).url.String() + ": " + failure.message
 }
 
-// node returns a node by the number that the machine gives it.
+// node maps a state machine's node number to the transport's node.
 func (h *hold) node(number int) *node {
 	nodes := h.client.transport.nodes
 	return nodes[(h.firstNode+number)%len(nodes)]
 }
 
-// explain adds the way out to an error of the network.
+// classifyError returns the message and severity for a transport error. For common mistakes, the message suggests a fix.
 func classifyError(err error) (string, severity) {
 	var certErr *tls.CertificateVerificationError
 	switch {

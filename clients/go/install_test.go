@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestInstallFromAGitServer follows the README.md: git maps the address of the server to a repository on this machine.
+// TestInstallFromGitServer follows the instructions in README.md, with git configured to redirect the server's URL to a local repository.
 func TestInstallFromGitServer(t *testing.T) {
 	dir := t.TempDir()
 	repository, program := filepath.Join(dir, "repository"), filepath.Join(dir, "program")
@@ -44,7 +44,7 @@ func TestInstallFromGitServer(t *testing.T) {
 	} {
 		t.Setenv(name, value)
 	}
-	defer runCommand(t, program, "go", "clean", "-modcache") // its files are read-only
+	defer runCommand(t, program, "go", "clean", "-modcache") // the cache is read-only, so TempDir could not remove it
 	main := "package main\n\nimport \"leasehold\"\n\nfunc main() { println(leasehold.ErrHeld.Error()) }\n"
 	if err := os.WriteFile(filepath.Join(program, "main.go"), []byte(main), 0o600); err != nil {
 		t.Fatal(err)
@@ -53,6 +53,6 @@ func TestInstallFromGitServer(t *testing.T) {
 	runCommand(t, program, "go", "mod", "edit", "-replace", "leasehold=git.example.org/infra/leasehold.git/clients/go@v0.1.0")
 	runCommand(t, program, "go", "get", "leasehold")
 	if output := runCommand(t, program, "go", "run", "."); !strings.Contains(output, "the lock is held") {
-		t.Errorf("it prints %s", output)
+		t.Errorf("unexpected output: %s", output)
 	}
 }

@@ -7,16 +7,16 @@ import (
 
 const searchBackoffMin, searchBackoffMax = time.Second, 30 * time.Second
 
-// leaderSearch paces the probes for the leader. Messages from a follower trigger them, so an idle client does not search.
+// leaderSearch rate-limits probing for the leader. Probes are triggered by messages from a follower, so an idle client sends none.
 type leaderSearch struct {
 	isActive bool
 	nextAt   time.Time
 	backoff  time.Duration
 }
 
-// The following need t.mu.
+// The methods below require t.mu to be held.
 
-// observeLeader handles the field `leader` of a message.
+// observeLeader handles the "leader" field of a message received on s.
 func (t *transport) observeLeader(s *socket, isLeader bool) {
 	a := s.address
 	switch {
@@ -28,17 +28,17 @@ func (t *transport) observeLeader(s *socket, isLeader bool) {
 			t.leader.CompareAndSwap(s, nil)
 			t.startLeaderSearch()
 		}
-	case s.lastSent == 0 && len(s.calls) == 0: // only a probe
+	case s.lastSent == 0 && len(s.calls) == 0: // the socket was opened only as a probe
 		s.retire()
 	}
 }
 
-// follow starts new holds on the socket of the leader, and closes the others once they are idle.
+// switchToLeader directs new holds to the leader's socket, and closes the other sockets once they are idle.
 func (t *transport) switchToLeader(leader *socket) {
 	n := leader.address.node
 	index := slices.Index(n.addresses, leader.address)
 	if index < 0 {
-		return // removed from DNS during the handshake
+		return // the address was removed from DNS during the handshake
 	}
 	n.addresses = slices.Insert(slices.Delete(n.addresses, index, index+1), 0, leader.address)
 	n.publishProtocol()
@@ -64,7 +64,7 @@ func (t *transport) startLeaderSearch() {
 	}
 }
 
-// probe connects to the unused addresses of a node. The first message on each socket reports whether it leads.
+// probe connects to a node's unused addresses. The first message on each socket reports whether that server is the leader.
 func (t *transport) probe(n *node) {
 	inUse := t.nodes[t.firstNode.Load()].firstAddress()
 	for _, a := range n.addresses {
@@ -72,7 +72,7 @@ func (t *transport) probe(n *node) {
 			continue
 		}
 		if s := a.socket; s != nil && s.phase == phaseOpen && len(s.calls) == 0 {
-			s.retire() // without requests, it would report no change
+			s.retire() // reconnect, because an idle socket does not report leadership changes
 		}
 		if a.socket == nil && a.mayUpgrade() {
 			t.openSocket(a)

@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// Lock is held until it is released or lost. Its methods are safe for concurrent use.
+// Lock is an acquired lock. It is held until it is released or lost. Its methods are safe for concurrent use.
 type Lock struct {
 	hold      *hold
 	ctx       lockContext
-	parent    context.Context // as passed to Acquire
+	parent    context.Context // the context passed to Acquire
 	locks     []lockRequest
 	tokens    []int64
-	outer     *Lock         // the lock whose end also ends this context
-	holdUntil time.Duration // with AtLeast, the lock is held until then
+	outer     *Lock         // the enclosing lock, whose release also cancels ctx
+	holdUntil time.Duration // earliest release time, set by AtLeast; otherwise 0
 
-	releasedBy  atomic.Int32 // the first of the two methods to be called
+	releasedBy  atomic.Int32 // which release method was called first; 0 if neither
 	releaseOnce sync.Once
 	releaseErr  error
 }
@@ -31,22 +31,22 @@ const (
 	byReleaseInBackground
 )
 
-// Context is for the work under the lock. It ends when the lock is lost or released, or with the context that was passed to Acquire.
-// [context.Cause] tells these apart: after a loss it returns a [*LostError]. Its Err method also checks the clock, so it is right
-// even after a pause of the program; that of a derived context may be late.
+// Context returns the context for the work that the lock protects. It is canceled when the lock is lost or released, or when the context
+// passed to Acquire is done. Use [context.Cause] to distinguish these cases: after a loss it returns a [*LostError]. The context's Err
+// method also checks the clock, so it is accurate even right after a process pause. Err on a derived context may lag.
 //
-// If the cluster cannot be reached, the context ends some time before the lease: a sixth of the [TTL], at most 5 s. Work that
-// stops within this time never runs beside that of the next holder.
+// If the cluster is unreachable, the context is canceled a sixth of the [TTL] (at most 5 s) before the lease expires. Work that
+// stops within this margin never overlaps with the next holder's.
 //
-// Some steps must not be interrupted, such as undoing half of a transfer. Run them with [context.WithoutCancel], and let the storage
-// check the [Lock.Token], because somebody else may have the lock by then.
+// Some steps must not be interrupted, such as rolling back a partial transfer. Run them with [context.WithoutCancel], and have the
+// storage check [Lock.Token], because the lock may have a new holder by then.
 func (l *Lock) Context() context.Context { return &l.ctx }
 
-// Token returns the fencing token: a number that grows with every grant. Send it with each write, and let the storage reject a token
-// that is lower than the greatest it has seen. Only this stops a program that was paused between a check and a write.
+// Token returns the fencing token, a number that increases with every grant. Send it with each write, and have the storage reject any
+// token lower than the highest it has seen. This is the only protection against a process that pauses between a check and a write.
 func (l *Lock) Token() int64 { return l.tokens[0] }
 
-// Tokens returns the fencing tokens of several locks, by name.
+// Tokens returns the fencing tokens of all locks acquired together, keyed by lock name.
 func (l *Lock) Tokens() map[string]int64 {
 	tokens := make(map[string]int64, len(l.tokens))
 	for i, lock := range l.locks {
@@ -57,19 +57,19 @@ func (l *Lock) Tokens() map[string]int64 {
 	return tokens
 }
 
-// Err returns nil while the lock is held, and after that a [*LostError] or [ErrReleased]. It checks the clock, not the network, so it
-// is cheap enough to be called before each write.
+// Err returns nil while the lock is held, and afterward a [*LostError] or [ErrReleased]. It only checks the local clock, so it is cheap
+// enough to call before each write.
 func (l *Lock) Err() error { return l.hold.err() }
 
-// Remaining returns how long [Lock.Context] lasts if no node can be reached from now on.
+// Remaining returns the time until [Lock.Context] is canceled if no further renewal succeeds.
 func (l *Lock) Remaining() time.Duration { return l.hold.remaining() }
 
-// Release ends [Lock.Context] and releases the lock, even if the context that was passed to Acquire has ended. It returns a
-// [*LostError] if the lock was lost before. If no node confirms the release within 3 s, the error matches [ErrUnavailable], and the
-// client keeps trying in the background. The lock ends with its [TTL] at the latest.
+// Release cancels [Lock.Context] and releases the lock, even if the context passed to Acquire is done. It returns a [*LostError] if the
+// lock had already been lost. If no node confirms the release within 3 s, the error matches [ErrUnavailable] and the client keeps
+// retrying in the background. At the latest, the lock expires after its [TTL].
 //
-// Further calls return the same result, so Release can be both deferred and called earlier. After [Lock.ReleaseInBackground], it
-// returns at once, with an error only if the lock is known to have been lost.
+// Later calls return the same result, so it is safe to defer Release and also call it explicitly. After [Lock.ReleaseInBackground],
+// Release returns immediately, with an error only if the lock is known to have been lost.
 func (l *Lock) Release() error {
 	if !l.releasedBy.CompareAndSwap(0, byRelease) && l.releasedBy.Load() == byReleaseInBackground {
 		if err := l.Err(); errors.Is(err, ErrLost) {
@@ -86,9 +86,9 @@ func (l *Lock) Release() error {
 	return l.releaseErr
 }
 
-// ReleaseInBackground ends [Lock.Context] and releases the lock without waiting for the cluster. This client's next acquire of the
-// same lock waits for the release. A failure is only logged. Call [Locks.Close] before the program exits, or the lock may stay held
-// for its [TTL]. With [AtLeast], the lock stays held in the background for the rest of that time.
+// ReleaseInBackground cancels [Lock.Context] and releases the lock without waiting for the cluster. This client's next acquire of the
+// same lock waits for the release to finish. Failures are only logged. Call [Locks.Close] before the program exits, or the lock may stay
+// held until its [TTL] expires. With [AtLeast], the release is postponed until the minimum hold time has elapsed.
 func (l *Lock) ReleaseInBackground() {
 	if !l.releasedBy.CompareAndSwap(0, byReleaseInBackground) {
 		return
@@ -107,7 +107,7 @@ func (l *Lock) ReleaseInBackground() {
 	}()
 }
 
-// keepFor returns the rest of the time that [AtLeast] has set.
+// minHoldRemaining returns how much of the [AtLeast] duration is left. It is zero or negative once the lock may be released.
 func (l *Lock) minHoldRemaining() time.Duration {
 	if l.holdUntil == 0 {
 		return 0
@@ -115,7 +115,7 @@ func (l *Lock) minHoldRemaining() time.Duration {
 	return l.holdUntil - l.hold.client.now()
 }
 
-// FromContext returns the lock to whose [Lock.Context] ctx belongs, or nil.
+// FromContext returns the innermost lock whose [Lock.Context] ctx derives from, or nil if there is none.
 func FromContext(ctx context.Context) *Lock {
 	lock, _ := ctx.Value(lockKey{}).(*Lock)
 	return lock
@@ -123,7 +123,7 @@ func FromContext(ctx context.Context) *Lock {
 
 type lockKey struct{}
 
-// lockContext looks at the clock when it is asked for its error: timers are late after a pause of the process.
+// lockContext is a context whose Err method also checks the clock, because timers fire late after a process pause.
 type lockContext struct {
 	context.Context
 	lock *Lock
@@ -143,7 +143,7 @@ func (c *lockContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// handOver gives the locks of a settled hold to their user.
+// newLock returns the Lock for a settled hold, or an error if the locks were not granted or are already lost.
 func (h *hold) newLock(ctx context.Context, spec *acquireSpec) (*Lock, error) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -170,7 +170,7 @@ func (h *hold) newLock(ctx context.Context, spec *acquireSpec) (*Lock, error) {
 	return lock, nil
 }
 
-// giveBack releases the locks. It waits for the cluster, unless they are lost.
+// releaseAndWait releases the locks and, unless they are lost, waits up to releaseTimeout for confirmation.
 func (h *hold) releaseAndWait() error {
 	h.mu.Lock()
 	now := h.client.now()
@@ -178,7 +178,7 @@ func (h *hold) releaseAndWait() error {
 	h.machine.release(now)
 	h.step(now)
 	isDone := h.loss != nil || h.waitUntilDoneLocked(context.Background(), now, now+releaseTimeout)
-	loss := h.loss // the response to the release can report one, too
+	loss := h.loss // the response to the release may also report a loss
 	h.unlock()
 	if loss != nil {
 		return loss
@@ -191,7 +191,7 @@ func (h *hold) releaseAndWait() error {
 	return nil
 }
 
-// giveUp ends a wait because its context has ended.
+// cancelAcquire cancels the wait after Acquire's context is done, and returns the error for Acquire.
 func (h *hold) cancelAcquire(cause error) error {
 	h.mu.Lock()
 	names := strings.Join(h.names, ", ")
@@ -202,7 +202,7 @@ func (h *hold) cancelAcquire(cause error) error {
 	}
 	h.unlock()
 	h.release()
-	if isReachable { // a program that ends right after this has left the queue
+	if isReachable { // wait briefly, so that the request leaves the queue even if the program exits next
 		h.waitUntilDone(context.Background(), cancelTimeout)
 	}
 	return err
@@ -213,8 +213,8 @@ func (h *hold) unconfirmedReleaseError() error {
 	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", names, ErrUnavailable, h.machine.ttl)
 }
 
-// outerLock returns the lock whose release certainly cancels ctx. Contexts with values share the channel of their parent; others may
-// have been detached by context.WithoutCancel.
+// outerLock returns the lock whose release is guaranteed to cancel ctx, or nil. It compares Done channels: a context that only adds
+// values shares its parent's channel, while any other may have been detached by context.WithoutCancel.
 func outerLock(ctx context.Context) *Lock {
 	if lock := FromContext(ctx); lock != nil && lock.ctx.Done() == ctx.Done() {
 		return lock
@@ -222,7 +222,8 @@ func outerLock(ctx context.Context) *Lock {
 	return nil
 }
 
-// checkReentrance finds a wait that cannot succeed, because the release of the lock would cancel it.
+// checkReentrance returns a DeadlockError if ctx belongs to a lock that conflicts with the request. Such a wait could never succeed,
+// because releasing that lock would cancel it.
 func checkReentrance(ctx context.Context, client *Locks, spec *acquireSpec) error {
 	for lock := outerLock(ctx); lock != nil; lock = lock.outer {
 		if lock.hold.client != client || lock.Err() != nil {

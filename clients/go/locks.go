@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// Release waits this long for the cluster, and a cancelled wait for a lock this long. The rest happens in the background.
+// How long Release and a canceled Acquire, respectively, wait for the cluster's confirmation. Retries then continue in the background.
 const releaseTimeout, cancelTimeout = 3 * time.Second, 250 * time.Millisecond
 
-// Locks is the client of a cluster. It is safe for concurrent use. Its locks share connections, so a program needs only one.
+// Locks is a client for a Leasehold cluster. It is safe for concurrent use. Its locks share connections, so a program needs only one.
 type Locks struct {
 	config    Config
-	configErr error // what is wrong with the config
+	configErr error // set if the config is invalid
 	transport *transport
 	now       func() time.Duration
 	log       *slog.Logger
 
 	scheduler     scheduler
 	releases      pendingReleases
-	startSlots    semaphore // holds that wait for their first response
-	longPollSlots semaphore // holds that may long-poll with plain requests
+	startSlots    semaphore // limits the holds awaiting their first response
+	longPollSlots semaphore // limits long polls over plain HTTP
 }
 
-// New returns a client. It does not connect yet, and does not fail: if the config is invalid, Acquire returns the error.
+// New returns a client that connects on first use. It never fails: if the config is invalid, Acquire returns the error.
 func New(config Config) *Locks {
 	if config.TTL == 0 {
 		config.TTL = defaultTTL
@@ -44,10 +44,11 @@ func New(config Config) *Locks {
 	return l
 }
 
-// Acquire waits for a lock, or for several with [And]. The lock is renewed in the background until [Lock.Release].
+// Acquire blocks until it has acquired the named lock, plus any added with [And]. The lock is renewed in the background until
+// [Lock.Release] is called.
 //
-// If ctx ends while it waits, Acquire leaves the queue and returns an error that matches that of ctx. The context of the lock is
-// derived from ctx, too, so use [MaxWait] to limit the wait alone.
+// If ctx is done first, Acquire leaves the queue and returns an error that wraps ctx.Err(). The lock's context is also derived from ctx,
+// so use [MaxWait] to limit only the wait.
 func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	spec, err := l.newSpec(name, options)
 	if err != nil {
@@ -86,9 +87,9 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 			return lock, nil
 		}
 		if errors.Is(err, ErrHeld) {
-			h.waitUntilDone(context.Background(), cancelTimeout) // so that a program may end right after this
+			h.waitUntilDone(context.Background(), cancelTimeout) // let the release finish, in case the program exits next
 		}
-		// A client that was suspended has lost its place in the queue, and takes another one.
+		// The hold expired before it could be returned, for example during a suspend. Queue again with a new one.
 		if lost := (*LostError)(nil); errors.As(err, &lost) && (lost.Reason == "expired" || lost.Reason == "unknown") {
 			continue
 		}
@@ -96,14 +97,14 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 	}
 }
 
-// TryAcquire acquires a lock if it is free. Otherwise the error matches [ErrHeld], and is a [*HeldError] that says who has it.
+// TryAcquire acquires a lock only if it is free. Otherwise it returns a [*HeldError], which matches [ErrHeld] and lists the holders.
 func (l *Locks) TryAcquire(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	return l.Acquire(ctx, name, append(options[:len(options):len(options)], MaxWait(0))...)
 }
 
-// Close releases all locks, waits for the releases of [Lock.ReleaseInBackground], and closes all connections. If no node confirms a
-// release within 3 s, the error matches [ErrUnavailable], and the lock ends with its [TTL]. A program that has released its locks
-// with [Lock.Release] can end without Close.
+// Close releases all locks, waits for releases started by [Lock.ReleaseInBackground], and closes all connections. If a release is not
+// confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has released all its
+// locks with [Lock.Release] may exit without calling Close.
 func (l *Locks) Close() error {
 	if l.configErr != nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// connect returns a client of these nodes.
+// connect returns a client configured with the given nodes.
 func connect(t *testing.T, nodes ...*fakeNode) *Locks {
 	t.Helper()
 	config := Config{Owner: "tester"}
@@ -22,7 +22,7 @@ func connect(t *testing.T, nodes ...*fakeNode) *Locks {
 	return nodes[0].cluster.connect(config)
 }
 
-// connect returns a client that is closed at the end of the test.
+// connect returns a client that is closed when the test ends.
 func (c *fakeCluster) connect(config Config) *Locks {
 	locks := New(config)
 	c.t.Cleanup(func() { locks.Close() })
@@ -32,13 +32,13 @@ func (c *fakeCluster) connect(config Config) *Locks {
 func TestMain(m *testing.M) {
 	status := m.Run()
 	if leaked := leakedGoroutines(); status == 0 && leaked != "" {
-		fmt.Printf("clients that are closed have left goroutines behind:\n%s", leaked)
+		fmt.Printf("closed clients leaked goroutines:\n%s", leaked)
 		status = 1
 	}
 	os.Exit(status)
 }
 
-// goroutines waits until none runs code of this package or of net/http. It returns those that stay.
+// leakedGoroutines waits for all goroutines in this package and net/http to exit. On timeout, it returns the remaining stacks.
 func leakedGoroutines() string {
 	return leakedGoroutinesIn("leasehold.", "net/http.")
 }
@@ -101,7 +101,7 @@ func TestTryAcquireReportsHolders(t *testing.T) {
 	node := cluster.startNode()
 	defer acquire(t, connect(t, node), "orders", Owner("alice")).Release()
 	go connect(t, node).Acquire(testContext(t), "orders")
-	cluster.waitUntil("somebody waits", func() bool { return cluster.waiterCount() == 1 })
+	cluster.waitUntil("a request is queued", func() bool { return cluster.waiterCount() == 1 })
 
 	_, err := connect(t, node).TryAcquire(testContext(t), "orders")
 	var held *HeldError
@@ -156,7 +156,7 @@ func TestCanceledAcquireLeavesQueue(t *testing.T) {
 	first := acquire(t, locks, "orders")
 	ctx, cancel := context.WithCancel(testContext(t))
 	go func() {
-		cluster.waitUntil("it waits", func() bool { return cluster.waiterCount() == 1 })
+		cluster.waitUntil("the request is queued", func() bool { return cluster.waiterCount() == 1 })
 		cancel()
 	}()
 	if _, err := locks.Acquire(ctx, "orders"); !errors.Is(err, context.Canceled) {
@@ -164,7 +164,7 @@ func TestCanceledAcquireLeavesQueue(t *testing.T) {
 	}
 	cluster.mu.Lock()
 	if cluster.waiterCount() != 0 {
-		t.Error("it is still queued")
+		t.Error("the request is still queued")
 	}
 	cluster.mu.Unlock()
 	first.Release()
@@ -209,7 +209,7 @@ func TestAtLeastDelaysReleaseUntilContextIsCanceled(t *testing.T) {
 	}
 	released := make(chan error)
 	go func() { released <- lock.Release() }()
-	cluster.waitUntil("it is renewed", func() bool { return len(cluster.requests) > 1 })
+	cluster.waitUntil("the lock is renewed", func() bool { return len(cluster.requests) > 1 })
 	cluster.mu.Lock()
 	if cluster.holder("report") == nil {
 		t.Error("the lock is released too early")
@@ -228,10 +228,10 @@ func TestAtLeastKeepsLockAfterFailedWorkAndReportsLoss(t *testing.T) {
 	go func() {
 		done <- locks.Do(ctx, "report", func(context.Context) error { return failure }, AtLeast(time.Hour))
 	}()
-	cluster.waitUntil("it is renewed", func() bool { return len(cluster.requests) > 1 })
+	cluster.waitUntil("the lock is renewed", func() bool { return len(cluster.requests) > 1 })
 	cluster.forceRelease("report", "")
 	if err := receive(t, "Do", done); !errors.Is(err, ErrLost) || !errors.Is(err, failure) {
-		t.Errorf("Do returns %v", err)
+		t.Errorf("Do() = %v", err)
 	}
 }
 
@@ -246,11 +246,11 @@ func TestLocksAreNotReentrant(t *testing.T) {
 	if _, err := locks.Acquire(inner.Context(), "orders"); !errors.Is(err, ErrDeadlock) {
 		t.Fatalf("got %v", err)
 	}
-	// Work that goes on after the release may wait for the lock.
+	// A detached context outlives the release, so it may wait for the same lock.
 	detached, cancel := context.WithTimeout(context.WithoutCancel(outer.Context()), testTimeout)
 	defer cancel()
 	go func() {
-		cluster.waitUntil("it waits", func() bool { return cluster.waiterCount() == 1 })
+		cluster.waitUntil("the request is queued", func() bool { return cluster.waiterCount() == 1 })
 		outer.Release()
 	}()
 	reacquired, err := locks.Acquire(detached, "orders")
@@ -265,12 +265,12 @@ func TestCloseDoesNotLeakGoroutines(t *testing.T) {
 	unresponsive, healthy := cluster.startNode(), cluster.startNode()
 	locks := connect(t, unresponsive, healthy)
 	unresponsive.intercept(hang)
-	locks.transport.firstNode.Store(0) // begin at the silent node
+	locks.transport.firstNode.Store(0) // start with the unresponsive node
 	acquire(t, locks, "orders", TTL(time.Second)).Release()
 	acquire(t, locks, "stock")
 	locks.Close()
 	if leaked := leakedGoroutinesIn("leasehold.(*hold)", "leasehold.(*transport)", "leasehold.(*socket)", "http.(*persistConn)", "http.(*Transport)"); leaked != "" {
-		t.Errorf("goroutines are left:\n%s", leaked)
+		t.Errorf("leaked goroutines:\n%s", leaked)
 	}
 }
 

@@ -7,21 +7,21 @@ import (
 	"strconv"
 )
 
-// message is what a node sends on a WebSocket.
+// message is a WebSocket message from a node.
 type message struct {
 	isLeader bool
 	replies  []reply
 }
 
-// reply is the response to the request with the number n.
+// reply is the response to the call numbered n.
 type reply struct {
 	n      int64
 	status int
 	body   response
-	call   *call // set by the socket; nil if the request was cancelled
+	call   *call // set by socket.dispatch; nil if the call was canceled
 }
 
-// appendCall appends one element of the array that a client sends.
+// appendCall appends r as one element of the JSON array that makes up a client message.
 func appendCall(b []byte, n int64, r *request) []byte {
 	b = strconv.AppendInt(append(b, `{"n":`...), n, 10)
 	if r.path == holdPath {
@@ -32,7 +32,7 @@ func appendCall(b []byte, n int64, r *request) []byte {
 	return append(r.appendBody(b), '}')
 }
 
-// parse replaces the content of m, which keeps no reference to text.
+// parse decodes text into m, replacing its contents. It does not retain text.
 func (m *message) parse(text []byte) error {
 	if m.scan(text) {
 		return nil
@@ -59,7 +59,7 @@ func (m *message) unmarshal(text []byte) error {
 	return nil
 }
 
-// scan is a fast path for unmarshal. It accepts only the exact layout that nodes write, and returns false for any other.
+// scan is the fast path of parse. It accepts only the exact JSON layout that nodes produce, and returns false for anything else.
 func (m *message) scan(text []byte) bool {
 	s := scanner{rest: text}
 	m.replies = m.replies[:0]
@@ -135,7 +135,7 @@ func (s *scanner) expect(text string) {
 	}
 }
 
-// number reads prefix and the digits after it. 18 digits cannot overflow.
+// readNumber consumes prefix and a decimal number. It accepts at most 18 digits, which cannot overflow an int64.
 func (s *scanner) readNumber(prefix string) (value int64) {
 	s.expect(prefix)
 	digits := 0
@@ -149,7 +149,7 @@ func (s *scanner) readNumber(prefix string) (value int64) {
 	return value
 }
 
-// skipString reads prefix, which ends with the opening quote, and the rest of a string without escapes.
+// skipString consumes prefix, which must include the opening quote, and the rest of the string. It fails on escape sequences.
 func (s *scanner) skipString(prefix string) {
 	s.expect(prefix)
 	length := 0

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// A host name is resolved at most this often, and at least every lookupInterval while the client is in use.
+	// Bounds on the interval between DNS lookups of a host name. The maximum applies only while the client is sending requests.
 	lookupIntervalMin, lookupIntervalMax = 500 * time.Millisecond, time.Minute
 	lookupTimeout                        = 15 * time.Second
-	// A dead address must not use up the time that the others need.
+	// Kept short, so that an unreachable address leaves time to try the others.
 	dialTimeout         = responseTimeoutMax
 	tlsHandshakeTimeout = 5 * time.Second
-	// The connections to a failing address are replaced at most this often.
+	// Minimum interval between replacing the connections to a failing address.
 	reconnectIntervalMin = time.Second
 )
 
-// protocol is how requests currently reach a node.
+// protocol identifies how requests are currently sent to a node.
 type protocol int32
 
 const (
@@ -32,15 +32,15 @@ const (
 	plainHTTP
 )
 
-// node is one configured endpoint. Its host name may stand for several servers.
+// node is one configured endpoint. Its host name may resolve to several servers.
 type node struct {
 	index    int
 	url      *url.URL
-	protocol atomic.Int32 // of the first address, for holds to read without transport.mu
+	protocol atomic.Int32 // protocol of addresses[0]; atomic so that holds can read it without transport.mu
 
-	addresses []*address // requests go to the first
+	addresses []*address // requests are sent to addresses[0]
 
-	// Only the first lookup is waited for: a name server may take longer than a lock lasts without a renewal.
+	// Calls waiting for the first DNS lookup. Later lookups never block calls, because DNS may take longer than a lock's TTL.
 	pendingCalls []*call
 	isIPLiteral  bool
 	isResolving  bool
@@ -54,21 +54,21 @@ type address struct {
 	ip   string
 	http *http.Transport // connects to this IP address only
 
-	socket        *socket // takes new requests, unless isPlain is set
-	isPlain       bool    // the last upgrade has failed or is slow
+	socket        *socket // carries new calls, unless isPlain is set
+	isPlain       bool    // use plain HTTP, because the last upgrade failed or is slow
 	nextUpgradeAt time.Time
 
-	shortRequestSlots chan struct{} // a semaphore for plain requests other than long polls
-	responseCount     uint64        // counts plain responses
+	shortRequestSlots chan struct{} // limits plain HTTP requests other than long polls
+	responseCount     uint64        // number of healthy plain HTTP responses
 
 	demotedAt, replacedAt time.Time
 }
 
 func (n *node) uses(p protocol) bool { return protocol(n.protocol.Load()) == p }
 
-// The following need transport.mu.
+// Unless noted otherwise, the methods below require transport.mu to be held.
 
-// publish must follow each change of the first address, or of its protocol.
+// publishProtocol updates n.protocol. It must be called whenever the first address or its protocol changes.
 func (n *node) publishProtocol() {
 	p := notConnected
 	if a := n.addresses[0]; a.isPlain {
@@ -109,7 +109,7 @@ func (t *transport) newAddress(n *node, ip string) *address {
 	}}
 }
 
-// setAddresses keeps the order and the connections of the addresses that remain.
+// setAddresses replaces the node's addresses with ips. Addresses that remain keep their order and their connections.
 func (t *transport) setAddresses(n *node, ips []string) {
 	var addresses []*address
 	for _, a := range n.addresses {
@@ -129,10 +129,10 @@ func (t *transport) setAddresses(n *node, ips []string) {
 	n.publishProtocol()
 }
 
-// demote moves requests away from an address that has failed: on the socket s, or with a plain request if s is nil.
+// demote moves a failed address to the end of its node's list. s is the socket that failed, or nil for a plain HTTP request.
 func (t *transport) demote(a *address, s *socket) {
 	if s != nil && s.isRetired || a.socket != nil && a.socket != s && a.socket.phase == phaseOpen {
-		return // the failure does not concern the connection in use
+		return // the failure was not on the current connection
 	}
 	n := a.node
 	if index := slices.Index(n.addresses, a); index >= 0 {
@@ -151,20 +151,20 @@ func (t *transport) demote(a *address, s *socket) {
 	t.refreshAddresses(n)
 }
 
-// avoid makes new holds start at another node.
+// skipNode makes new holds start at the next node if they currently start at n.
 func (t *transport) skipNode(n *node) {
 	t.firstNode.CompareAndSwap(int32(n.index), int32((n.index+1)%len(t.nodes)))
 }
 
 func (a *address) replaceConnections() {
-	// A slow upgrade takes no requests while the address is plain, and may still succeed.
+	// Keep a slow upgrade: it carries no calls while the address uses plain HTTP, and it may still succeed.
 	if s := a.socket; s != nil && !(a.isPlain && s.phase == phaseUpgrading) {
 		s.retire()
 	}
 	go a.http.CloseIdleConnections()
 }
 
-// awaitLookup holds back a call to a node without addresses.
+// queueForLookup queues a call until its node's host name is resolved. If a lookup has just failed, the call fails instead.
 func (t *transport) queueForLookup(c *call) {
 	if t.refreshAddresses(c.node); c.node.isResolving {
 		c.node.pendingCalls = append(c.node.pendingCalls, c)
@@ -174,7 +174,7 @@ func (t *transport) queueForLookup(c *call) {
 	}
 }
 
-// refresh resolves the node's host name in the background, unless that was done recently.
+// refreshAddresses resolves the node's host name in the background, unless a lookup is running or has just finished.
 func (t *transport) refreshAddresses(n *node) {
 	if !n.isIPLiteral && !n.isResolving && time.Since(n.resolvedAt) >= lookupIntervalMin {
 		n.isResolving = true
@@ -182,7 +182,8 @@ func (t *transport) refreshAddresses(n *node) {
 	}
 }
 
-// resolve runs on its own goroutine. After a failure the known addresses stay, because their servers may still be there.
+// resolve looks up the node's host name. It runs on its own goroutine and locks t.mu itself. If the lookup fails, the known addresses are
+// kept, because their servers may still be up.
 func (t *transport) resolve(n *node) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Option changes how a lock is acquired.
+// Option configures how a lock is acquired.
 type Option interface{ apply(*acquireSpec) }
 
-// spec is what the options of a call add up to.
+// acquireSpec holds the parameters of one acquire, with all options applied.
 type acquireSpec struct {
 	locks     []lockRequest
 	ttl       time.Duration
@@ -29,60 +29,60 @@ type optionFunc func(*acquireSpec)
 
 func (o optionFunc) apply(spec *acquireSpec) { o(spec) }
 
-// TTL sets how long the lock stays held after a crash, a pause or a loss of contact: the lock is renewed in the background
-// while the program runs. It is between 100 ms and 24 h. The default is that of [Config], 30 s.
+// TTL sets how long the lock stays held once renewals stop, as after a crash, a process pause or a network failure. The lock is renewed
+// in the background while the program runs. The TTL must be between 100 ms and 24 h. The default is the TTL in [Config], or 30 s.
 func TTL(ttl time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.ttl = ttl })
 }
 
-// MaxWait limits the time in the queue. After that, the error matches [ErrHeld]. Unlike a context with a timeout, it does not
-// limit the work under the lock, or the first attempt: a free lock is acquired however short the wait. With 0, [Locks.Acquire]
-// does not queue at all.
+// MaxWait limits the time spent in the queue. When it elapses, the error matches [ErrHeld]. Unlike a context timeout, it limits neither
+// the work done under the lock nor the first attempt, so a free lock is acquired no matter how short the wait. If wait is 0,
+// [Locks.Acquire] does not queue.
 func MaxWait(wait time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.maxWait = max(wait, 0) })
 }
 
-// Owner sets the name that others see, in place of that of [Config].
+// Owner sets the owner name shown to other clients, overriding the one in [Config].
 func Owner(name string) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.owner = name })
 }
 
-// Metadata sets a text that others see, at most 1,024 bytes.
+// Metadata attaches up to 1,024 bytes of text to the lock, visible to other clients.
 func Metadata(text string) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.metadata = text })
 }
 
-// LockDelay prevents everybody from acquiring the lock for this long after it was lost. A release has no delay.
+// LockDelay prevents the lock from being acquired for the given time after it is lost. It does not apply after a normal release.
 func LockDelay(delay time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.lockDelay = delay })
 }
 
-// AtLeast keeps the lock for at least this long: [Lock.Release] waits until then, unless the lock is lost or the context that was passed
-// to Acquire ends. It is for jobs that several machines start at the same time, because their clocks differ.
+// AtLeast sets a minimum hold time. [Lock.Release] blocks until it has elapsed, unless the lock is lost or the context passed to Acquire
+// is done. Use it for jobs scheduled on several machines, so that clock skew does not make a short job run twice.
 func AtLeast(duration time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.atLeast = duration })
 }
 
-// Mode is how a lock is held. Without one, a lock is exclusive.
+// Mode is a lock mode, such as [Shared] or [Permits]. Locks are exclusive by default.
 type Mode struct {
 	name           string
 	permits, limit int
 }
 
-// As an option, a mode applies to the lock that the call names.
+// apply implements Option. The mode applies only to the first lock, not to those added with And.
 func (m Mode) apply(spec *acquireSpec) { m.applyTo(&spec.locks[0]) }
 
 func (m Mode) applyTo(lock *lockRequest) {
 	lock.Mode, lock.Permits, lock.Limit = m.name, m.permits, m.limit
 }
 
-// Shared is the mode of locks that several clients hold at once, such as readers.
+// Shared returns the mode that lets several clients, such as readers, hold the lock concurrently.
 func Shared() Mode { return Mode{name: "shared"} }
 
-// Permits is the mode of semaphores: all holders together have at most limit permits. Every client must use the same limit.
+// Permits returns the mode that takes count permits from a semaphore with limit permits in total. All clients must use the same limit.
 func Permits(count, limit int) Mode { return Mode{name: "permits", permits: count, limit: limit} }
 
-// And adds another lock. All locks of a request are acquired together or not at all.
+// And adds another lock to the request. The locks are acquired atomically: either all or none.
 func And(name string, mode ...Mode) Option {
 	return optionFunc(func(spec *acquireSpec) {
 		lock := lockRequest{Name: name}
@@ -101,7 +101,7 @@ func (spec *acquireSpec) names() []string {
 	return names
 }
 
-// deadline returns when a call that starts now leaves the queue.
+// deadline returns the time at which an acquire that starts now stops waiting.
 func (spec *acquireSpec) deadline(now time.Duration) time.Duration {
 	switch {
 	case spec.maxWait == 0:

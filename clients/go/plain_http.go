@@ -10,11 +10,11 @@ import (
 
 const (
 	responseBytesMax = 1 << 20
-	// Plain requests in flight to one address, apart from long polls.
+	// Maximum number of concurrent plain HTTP requests per address, excluding long polls.
 	shortRequestsMax = 50
 )
 
-// post sends a call as a plain request. It needs t.mu.
+// post sends a call as a plain HTTP request, on a new goroutine. The caller must hold t.mu.
 func (t *transport) post(c *call) {
 	a := c.address
 	ctx, abort := context.WithCancel(context.Background())
@@ -28,7 +28,7 @@ func (t *transport) post(c *call) {
 		switch {
 		case c.isCancelled:
 		case err != nil:
-			// The upgrade may have failed for the same reason, or the node may return with a newer version.
+			// Retry the upgrade soon: it may have failed for the same reason, or the node may come back with a newer version.
 			if retryAt := time.Now().Add(reconnectIntervalMin); retryAt.Before(a.nextUpgradeAt) {
 				a.nextUpgradeAt = retryAt
 			}
@@ -46,7 +46,7 @@ func (t *transport) post(c *call) {
 	}()
 }
 
-// exchange returns the status and the body of the response.
+// exchange sends r and returns the response's status and body. After a 401, it retries once if the access token has been rotated.
 func (t *transport) exchange(ctx context.Context, a *address, r *request) (int, []byte, error) {
 	if r.wait == 0 {
 		select {
@@ -70,7 +70,7 @@ func (a *address) roundTrip(ctx context.Context, path, token string, body []byte
 		return 0, nil, err
 	}
 	r.Header.Set("Content-Type", "application/json")
-	// Lets net/http repeat the request if a node had just closed an idle connection. An empty key is not sent.
+	// Lets net/http retry the POST if the node has just closed the idle connection. The empty header is not sent.
 	r.Header["Idempotency-Key"] = []string{}
 	response, err := a.http.RoundTrip(r)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// fragment is the program around a block of the README.md that is not a program of its own.
+// snippetTemplate wraps a README code block that is not a complete program.
 const snippetTemplate = `package main
 
 import (
@@ -37,7 +37,8 @@ func main() {
 }
 `
 
-// buildReadme compiles the blocks of the README.md outside of this module, as its users do.
+// buildReadmePrograms compiles the Go code blocks of this README and the top-level one in a separate module, as a user would. It returns
+// the paths of the binaries.
 func buildReadmePrograms(t *testing.T) []string {
 	t.Helper()
 	readme, err := os.ReadFile("README.md")
@@ -91,7 +92,7 @@ func runCommand(t *testing.T, dir, program string, arguments ...string) string {
 	return string(output)
 }
 
-// program is one of the README.md that runs.
+// readmeProcess is a running README program and its captured output.
 type readmeProcess struct {
 	command *exec.Cmd
 	cluster *fakeCluster
@@ -119,7 +120,7 @@ func (c *fakeCluster) startProcess(path string, node *fakeNode) *readmeProcess {
 
 func (p *readmeProcess) waitForOutput(text string) {
 	p.cluster.t.Helper()
-	p.cluster.waitUntil("it prints "+text, func() bool {
+	p.cluster.waitUntil("the program prints "+text, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return strings.Contains(p.output.String(), text)
@@ -136,7 +137,7 @@ func (p *readmeProcess) terminate() {
 	defer p.cluster.mu.Unlock()
 	for _, h := range p.cluster.holds {
 		if h.reason == "" {
-			p.cluster.t.Errorf("%v is still held or awaited", h.names)
+			p.cluster.t.Errorf("%v is still held or queued", h.names)
 		}
 	}
 }
@@ -144,7 +145,7 @@ func (p *readmeProcess) terminate() {
 func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
 	programs := buildReadmePrograms(t)
 	if len(programs) != 5 {
-		t.Fatalf("there are %d blocks", len(programs))
+		t.Fatalf("got %d code blocks, want 5", len(programs))
 	}
 	cluster := newFakeCluster(t)
 	node := cluster.startNode()
@@ -176,6 +177,6 @@ func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
 	leader := cluster.startProcess(programs[3], node)
 	leader.waitForOutput("scheduling")
 	cluster.forceRelease("scheduler", "")
-	cluster.waitUntil("it leads again", func() bool { return cluster.holder("scheduler") != nil })
+	cluster.waitUntil("the program is reelected", func() bool { return cluster.holder("scheduler") != nil })
 	leader.terminate()
 }

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// With this many releases pending, every acquire waits for one of them.
+// Once this many background releases are pending, every acquire first waits for one of them, which provides backpressure.
 const pendingReleasesMax = 4096
 
-// pendingReleases lists the background releases that are neither confirmed nor given up.
+// pendingReleases tracks the background releases that are still in progress.
 type pendingReleases struct {
 	count atomic.Int32
 
@@ -46,7 +46,7 @@ func (p *pendingReleases) remove(h *hold) {
 	p.count.Add(-1)
 }
 
-// awaitReleases waits for as long as the acquire would wait for a response.
+// waitForReleases waits for the pending releases to finish, for at most as long as the acquire would wait for a response.
 func waitForReleases(ctx context.Context, spec *acquireSpec, pending []*hold) error {
 	timeout := unreachableTimeout
 	if spec.maxWait >= 0 {
@@ -66,7 +66,7 @@ func waitForReleases(ctx context.Context, spec *acquireSpec, pending []*hold) er
 	return nil
 }
 
-// before returns the releases that must precede an acquire.
+// blockersOf returns the pending releases that must finish before the acquire can start.
 func (p *pendingReleases) blockersOf(spec *acquireSpec) (pending []*hold) {
 	if p.count.Load() == 0 {
 		return nil

@@ -25,10 +25,10 @@ func TestNextAcquireWaitsForBackgroundRelease(t *testing.T) {
 		_, err := locks.Acquire(testContext(t), "stock")
 		done <- err
 	}()
-	cluster.waitUntil("the release is repeated", func() bool { return cluster.countRequests(releasePath) > 2 })
+	cluster.waitUntil("the release is retried", func() bool { return cluster.countRequests(releasePath) > 2 })
 	cluster.mu.Lock()
 	if len(cluster.holds) != 2 {
-		t.Error("the acquire has overtaken the release")
+		t.Error("the acquire was sent before the release finished")
 	}
 	cluster.mu.Unlock()
 	node.intercept(nil)

@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-// request is a hold or a release that the machine has decided to send. It is immutable.
+// request is a hold or release request produced by the state machine. It is immutable.
 type request struct {
 	number    int
 	node      int
 	path      string
 	sentAt    time.Duration
-	overdueAt time.Duration // from then on, the next node is tried, too
+	overdueAt time.Duration // when the request times out and the next node is tried as well
 
 	id      string
-	params  []byte // from encodeParams; nil in a release
+	params  []byte // output of encodeParams; nil for a release
 	attempt int
 	token   int64
 	hasWait bool
-	wait    time.Duration // how long the node may delay the response
+	wait    time.Duration // long-poll duration: how long the node may delay its response
 }
 
-// size returns an upper bound of the request's bytes in a WebSocket message.
+// sizeBound returns an upper bound on the request's encoded size in a WebSocket message.
 func (r *request) sizeBound() int { return len(r.params) + 192 }
 
-// appendBody appends the JSON body. Reflection in encoding/json would cost more than the rest of the request.
+// appendBody appends the JSON body. It avoids encoding/json, whose reflection would cost more than the rest of the request.
 func (r *request) appendBody(b []byte) []byte {
 	b = append(append(append(b, `{"id":"`...), r.id...), '"')
 	if r.path == holdPath {

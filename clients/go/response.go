@@ -8,15 +8,15 @@ import (
 	"strconv"
 )
 
-// response is what a node returns for a hold or a release.
+// response is the body of a node's response to a hold or release request.
 type response struct {
 	State    string  `json:"state"`
 	TTL      float64 `json:"ttl_ms"`
 	Ahead    int     `json:"ahead"`
 	Released *bool   `json:"released"`
-	tokens   []int64 // in the order of the request; nil if one is missing
+	tokens   []int64 // in request order; nil if any token is missing or invalid
 
-	// Why a hold was refused, lost or rejected.
+	// Details of why a hold was refused, lost or rejected.
 	Reason    string   `json:"reason"`
 	Note      string   `json:"note"`
 	Message   string   `json:"message"`
@@ -27,13 +27,13 @@ type response struct {
 	Cycle     []Wait   `json:"cycle"`
 }
 
-// parseResponse returns the zero response for a body that no node sends.
+// parseResponse decodes a response body. It returns the zero value if the body is not a JSON object.
 func parseResponse(body []byte) response {
 	var parsed struct {
 		response
 		Locks []struct{ Token string }
 	}
-	// A field of another type is left out, and the others count.
+	// Ignore fields of an unexpected type and keep the rest.
 	var mismatch *json.UnmarshalTypeError
 	if err := json.Unmarshal(body, &parsed); err != nil && !errors.As(err, &mismatch) {
 		return response{}
@@ -49,7 +49,7 @@ func parseResponse(body []byte) response {
 	return parsed.response
 }
 
-// isFinalStatus reports whether every node would answer the same.
+// isFinalStatus reports whether status is an error that every node would return, so that failing over is pointless.
 func isFinalStatus(status int) bool {
 	switch status {
 	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden, http.StatusMethodNotAllowed,
@@ -60,7 +60,7 @@ func isFinalStatus(status int) bool {
 	return false
 }
 
-// isHealthy reports whether a working node could have sent the response.
+// isHealthy reports whether a healthy node could have sent this response.
 func (r *response) isHealthy(status int) bool {
 	if status == http.StatusOK {
 		return r.State != "" || r.Released != nil
@@ -68,7 +68,7 @@ func (r *response) isHealthy(status int) bool {
 	return isFinalStatus(status) && r.Reason != ""
 }
 
-// flaw says what is wrong with an answer that does not help.
+// describeFailure returns an error message for an unusable response.
 func (r response) describeFailure(status int) string {
 	switch {
 	case r.Message != "":

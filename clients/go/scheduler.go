@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Timers stop during suspend, so the schedule reads the clock at least this often.
+// Timers do not advance during suspend, so the scheduler reads the clock at least this often.
 const clockCheckInterval = time.Second
 
-// schedule lists the unfinished holds of a client, and wakes them with one timer. Resetting a runtime timer for each request
-// would often wake another thread.
+// scheduler tracks a client's active holds and wakes them from a single timer. Resetting a runtime timer for each request would often
+// wake another thread.
 type scheduler struct {
 	now func() time.Duration
 
@@ -22,13 +22,13 @@ type scheduler struct {
 	isClosed bool
 }
 
-// scheduleEntry is guarded by schedule.mu.
+// schedulerEntry is a hold's state in the scheduler. It is guarded by scheduler.mu.
 type schedulerEntry struct {
 	wakeAt   time.Duration
-	position int // the index in the heap plus one; 0 if the hold is not listed
+	position int // heap index plus one; 0 if the hold is not registered
 }
 
-// add returns false if the client is closed.
+// add registers a hold. It returns false if the client is closed.
 func (s *scheduler) add(h *hold) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,18 +47,18 @@ func (s *scheduler) remove(h *hold) {
 	}
 }
 
-// set wakes a listed hold once, at the given time.
+// wakeAt schedules a single wake-up for a registered hold, replacing any previous one.
 func (s *scheduler) wakeAt(h *hold, at, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h.entry.wakeAt = at
 	heap.Fix(&s.holds, h.entry.position-1)
-	if at < s.firesAt || s.firesAt < now { // the latter also after a suspend
+	if at < s.firesAt || s.firesAt < now { // firesAt < now if the timer is stopped, or after a suspend
 		s.arm(s.now())
 	}
 }
 
-// close rejects further holds, and returns the listed ones.
+// close makes later calls to add fail, and returns the registered holds.
 func (s *scheduler) close() []*hold {
 	s.mu.Lock()
 	defer s.mu.Unlock()

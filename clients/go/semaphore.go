@@ -5,23 +5,23 @@ import (
 	"sync"
 )
 
-// gate is a semaphore for holds. It never blocks: a hold without a slot is queued, and woken when it gets one.
+// semaphore is a non-blocking FIFO semaphore for holds. A hold that gets no slot is queued, and is woken when it is granted one.
 type semaphore struct {
 	mu    sync.Mutex
 	used  int
-	queue list.List // of *ticket, the longest-waiting first
+	queue list.List // of *ticket, oldest first
 }
 
-// ticket is the state of one hold at one gate.
+// ticket is one hold's state in one semaphore.
 type ticket struct {
 	isActive bool // has a slot or is queued; guarded by hold.mu
 
-	// Guarded by gate.mu.
+	// Guarded by semaphore.mu.
 	hold    *hold
 	element *list.Element
 }
 
-// enter reports whether the hold has a slot, and queues it otherwise.
+// acquire takes a slot or queues the hold, and reports whether the hold has a slot. It is idempotent.
 func (s *semaphore) acquire(h *hold, t *ticket, limit int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -36,7 +36,7 @@ func (s *semaphore) acquire(h *hold, t *ticket, limit int) bool {
 	return t.element == nil
 }
 
-// tryEnter is like enter, but does not queue.
+// tryAcquire is like acquire, but does not queue.
 func (s *semaphore) tryAcquire(t *ticket, limit int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,7 +47,7 @@ func (s *semaphore) tryAcquire(t *ticket, limit int) bool {
 	return t.isActive && t.element == nil
 }
 
-// leave frees the hold's slot or queue position, if it has one, and hands out slots up to the limit.
+// release frees the hold's slot or queue position, if it has one, and then grants slots to queued holds up to limit.
 func (s *semaphore) release(t *ticket, limit int) {
 	if !t.isActive {
 		return

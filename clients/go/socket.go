@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// After this time without the node's first message, requests stop waiting for the upgrade.
+	// Calls fall back to plain HTTP if the node's first message does not arrive within this time after connecting.
 	upgradeFallbackDelay = time.Second
-	// An upgrade is abandoned after this time, and a failed one is repeated this long after its start.
+	// Timeout for an upgrade, and also the interval from the start of a failed upgrade to the next attempt.
 	upgradeInterval   = 10 * time.Second
 	closeFrameTimeout = time.Second
 	readBufferSize    = 32 << 10
@@ -27,14 +27,14 @@ const (
 type phase int
 
 const (
-	phaseDialing   phase = iota // TCP and TLS
-	phaseUpgrading              // until the node's first message
+	phaseDialing   phase = iota // TCP and TLS handshakes
+	phaseUpgrading              // waiting for the node's first message
 	phaseOpen
 	phaseClosed
 )
 
-// socket is a WebSocket to one address. One goroutine connects, reads and dispatches responses; writer.go has the other one.
-// The fields are guarded by transport.mu.
+// socket is a WebSocket connection to one address. One goroutine connects, reads and dispatches responses, and a second one writes (see
+// writer.go). The fields are guarded by transport.mu.
 type socket struct {
 	transport *transport
 	address   *address
@@ -42,17 +42,17 @@ type socket struct {
 	abort     context.CancelFunc // closes the connection
 
 	phase         phase
-	isRetired     bool            // takes no new calls, and closes after the last one
-	calls         map[int64]*call // queued or sent, by number
-	lastAssigned  int64           // the highest number given to a call
-	responseCount uint64          // counts messages with responses
+	isRetired     bool            // accepts no new calls, and closes when the last one finishes
+	calls         map[int64]*call // queued and sent calls, by number
+	lastAssigned  int64           // highest call number assigned
+	responseCount uint64          // number of messages that contained responses
 	idleSince     time.Time
-	timer         *time.Timer // of the current phase
+	timer         *time.Timer // timeout of the current phase
 
 	writer
 }
 
-// open starts a socket for an address without one. It needs t.mu.
+// openSocket starts connecting to an address that has no socket. The caller must hold t.mu.
 func (t *transport) openSocket(a *address) {
 	ctx, abort := context.WithCancel(context.Background())
 	s := &socket{transport: t, address: a, token: t.token.get(), abort: abort, calls: map[int64]*call{}}
@@ -85,7 +85,7 @@ func (s *socket) run(ctx context.Context) {
 		t.demote(a, s)
 		s.retire()
 		for _, c := range s.takeCalls() {
-			if wasOpen && c.wait > 0 { // its hold has had a response on an earlier connection
+			if wasOpen && c.wait > 0 { // a long poll implies that the node responded on an earlier connection
 				failAll([]*call{c}, errInterrupted)
 			} else {
 				t.failOver(c, err)
@@ -95,7 +95,7 @@ func (s *socket) run(ctx context.Context) {
 	s.close()
 }
 
-// read connects, and dispatches responses until the connection ends.
+// readLoop connects, then dispatches responses until the connection ends.
 func (s *socket) readLoop(ctx context.Context) error {
 	timeout := time.AfterFunc(upgradeInterval, s.abort)
 	defer timeout.Stop()
@@ -176,7 +176,7 @@ func (s *socket) dispatch(m *message) {
 
 	s.delayWrites()
 	defer s.allowWrites()
-	var now time.Duration // read once, because it takes a system call
+	var now time.Duration // read at most once, because reading the clock is a system call
 	for i := range m.replies {
 		switch r := &m.replies[i]; {
 		case r.call == nil:
@@ -195,9 +195,9 @@ func (s *socket) dispatch(m *message) {
 	clear(m.replies)
 }
 
-// The following need transport.mu.
+// The methods below require transport.mu to be held.
 
-// enter starts a phase, and calls onTimeout if the socket is still in it after the given time.
+// enterPhase switches to the next phase, and calls onTimeout if the socket is still in that phase after timeout.
 func (s *socket) enterPhase(next phase, timeout time.Duration, onTimeout func()) {
 	if s.timer != nil {
 		s.timer.Stop()
@@ -223,7 +223,7 @@ func (s *socket) enqueue(c *call) {
 	s.hasRenewal = s.hasRenewal || c.token != 0
 }
 
-// takeCalls removes all calls, and returns them in the order in which they were queued.
+// takeCalls removes all calls and returns them in the order they were queued.
 func (s *socket) takeCalls() []*call {
 	calls := make([]*call, 0, len(s.calls))
 	for _, c := range s.calls {
@@ -235,7 +235,8 @@ func (s *socket) takeCalls() []*call {
 	return calls
 }
 
-// fallBack serves the address with plain requests until an upgrade succeeds, which may still be this one.
+// fallBack switches the address to plain HTTP and reroutes the socket's calls. The fallback lasts until an upgrade succeeds, possibly
+// this socket's own.
 func (s *socket) fallBack() {
 	if a := s.address; a.socket == nil || a.socket.phase != phaseOpen {
 		a.isPlain = true
@@ -257,7 +258,7 @@ func (s *socket) retire() {
 	s.checkIdle()
 }
 
-// checkIdle must follow each removal of calls.
+// checkIdle records when the socket becomes idle, and closes it if it is retired. It must be called whenever calls are removed.
 func (s *socket) checkIdle() {
 	if len(s.calls) > 0 {
 		return

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// state is how a hold stands. All but the first two are final.
+// state is a hold's lifecycle state. All states except stateWaiting and stateHeld are final.
 type state int
 
 const (
@@ -23,24 +23,24 @@ const (
 	holdPath    = "/v1/hold"
 	releasePath = "/v1/release"
 
-	// never is later than any time that a clock shows.
+	// never is later than any clock reading.
 	never = time.Duration(math.MaxInt64)
 
-	// A node may delay an answer by this part of the TTL.
+	// A long poll lasts TTL/longPollWaitDivisor, at most longPollWaitMax.
 	longPollWaitDivisor, longPollWaitMax = 6, 10 * time.Second
-	// An answer may take this part of the TTL longer.
+	// A response is overdue TTL/responseTimeoutDivisor (at most responseTimeoutMax) after the long poll should have ended.
 	responseTimeoutDivisor, responseTimeoutMax = 12, 2500 * time.Millisecond
-	// A lock that is released sooner costs no renewal.
+	// Upper bound on the delay before a renewal. The delay lets a briefly held lock avoid renewals altogether.
 	renewalDelayMax = time.Second
 	retryDelayMin   = 50 * time.Millisecond
-	// Without the locks, a hold fails when no node has answered for this long.
+	// A waiting hold fails once no node has responded for this long.
 	unreachableTimeout = 10 * time.Second
-	// Without a response from any node, a try-lock fails after this time. It allows for one unresponsive node.
+	// A try-lock fails if no node responds within this time, which is long enough to skip one unresponsive node.
 	tryLockTimeout = 3 * time.Second
 	inFlightMax    = 4
 )
 
-// severity ranks failures by what they say about the cluster.
+// severity ranks failures by how informative they are, from least to most.
 type severity int
 
 const (
@@ -55,36 +55,37 @@ type failure struct {
 	severity severity
 }
 
-// machine decides what a hold sends, from its first request to the answer to its release. It has no sockets, goroutines
-// or clocks: callers pass in the time and what came back. tests/vectors/README.md has the rules that all clients share.
+// stateMachine decides which requests a hold sends, from the first attempt until the release is confirmed. It has no sockets, goroutines
+// or clocks: the caller passes in the time and the responses. The rules, which all clients share, are specified in
+// tests/vectors/README.md.
 type stateMachine struct {
 	id        string
-	params    []byte // the JSON fields that all hold requests share
+	params    []byte // JSON fields common to all hold requests
 	nodeCount int
 	ttl       time.Duration
-	mayQueue  bool // queues for the locks; otherwise it is a try
+	mayQueue  bool // false for a try-lock
 
 	state         state
-	reason        string   // why it is neither waiting nor held
-	response      response // what a node last said about it
+	reason        string   // why the hold reached a final state
+	response      response // the last response that reported a queue position or a final state
 	tokens        []int64
-	localDeadline time.Duration // the locks are held until then
+	localDeadline time.Duration // the locks are held until this time unless renewed
 	startedAt     time.Duration // when the first request was sent
-	isDone        bool          // nothing is left to do
-	// The most telling failure since a node last helped.
+	isDone        bool          // no more requests will be sent
+	// The most informative failure since the last successful response.
 	worstFailure failure
 
-	addressCount int  // IP addresses of all nodes
-	mayStart     bool // whether the first request may be sent before the deadline
-	mayLongPoll  bool // whether a node may delay an answer until there is news, which occupies a connection
+	addressCount int  // total number of IP addresses across all nodes
+	mayStart     bool // if false, the first request is postponed until waitDeadline
+	mayLongPoll  bool // whether requests may long-poll; over plain HTTP, that occupies a connection
 
-	inFlight      []*request // their answers count; the newest is last
-	current       *request   // the newest request, until it is answered or late
-	lastCompleted *request   // the last request, if it was answered: the next one follows from it
+	inFlight      []*request // requests whose responses are still accepted, oldest first
+	current       *request   // the newest request, until it completes or is overdue
+	lastCompleted *request   // the newest request, if it succeeded; determines when the next one is due
 	sendAt        time.Duration
 
 	node             int
-	isNodeResponsive bool // whether the node has answered, and can be trusted to delay an answer
+	isNodeResponsive bool // the node has responded, so long polls may be sent to it
 	failureCount     int
 	waitDeadline     time.Duration
 	unreachableAt    time.Duration
@@ -93,10 +94,10 @@ type stateMachine struct {
 	isReleasing                bool
 	isReleaseSent              bool
 	isReleaseConfirmed         bool
-	leaseEndsAt                time.Duration // then the cluster has ended the hold, whatever it had granted
+	leaseEndsAt                time.Duration // the time by which any grant to this hold has expired
 }
 
-// newMachine starts a hold that gives up waiting at the deadline.
+// newStateMachine returns the state machine for a new hold that stops waiting at waitDeadline.
 func newStateMachine(id string, params []byte, ttl time.Duration, nodeCount int, mayQueue bool, now, waitDeadline time.Duration) stateMachine {
 	return stateMachine{
 		id: id, params: params, nodeCount: nodeCount, addressCount: nodeCount, mayQueue: mayQueue, ttl: ttl.Truncate(time.Millisecond),
@@ -105,7 +106,7 @@ func newStateMachine(id string, params []byte, ttl time.Duration, nodeCount int,
 	}
 }
 
-// next returns a request to send now. Call it until it returns nil.
+// nextRequest returns a request to send now, or nil if none is due. Call it until it returns nil.
 func (m *stateMachine) nextRequest(now time.Duration) *request {
 	if m.current != nil && now >= m.current.overdueAt {
 		m.recordFailure(m.current, "request timed out", noResponse)
@@ -118,7 +119,7 @@ func (m *stateMachine) nextRequest(now time.Duration) *request {
 	return m.startRequest(now)
 }
 
-// wakeAt returns when next has something to do if no answer comes before.
+// wakeAt returns when nextRequest must be called again if no response arrives first.
 func (m *stateMachine) wakeAt() time.Duration {
 	earliest := m.dueAt()
 	if m.current != nil {
@@ -135,7 +136,7 @@ func (m *stateMachine) wakeAt() time.Duration {
 	return earliest
 }
 
-// dueAt returns when the next request is to be sent.
+// dueAt returns when the next request is due.
 func (m *stateMachine) dueAt() time.Duration {
 	switch {
 	case m.lastCompleted == nil && m.mayStart:
@@ -147,13 +148,13 @@ func (m *stateMachine) dueAt() time.Duration {
 	case m.state == stateHeld:
 		return m.lastCompleted.sentAt + min(m.ttl/responseTimeoutDivisor, renewalDelayMax)
 	case m.lastCompleted.wait > 0:
-		return m.lastCompleted.sentAt + retryDelayMin // the node may not have waited
+		return m.lastCompleted.sentAt + retryDelayMin // avoid a busy loop if the node responded without waiting
 	}
 	return m.lastCompleted.sentAt
 }
 
-// giveUpAt returns when the hold stops waiting. The deadline limits the time in the queue. Until a node has responded, the hold has
-// as much time as a try-lock, unless every address has already failed.
+// giveUpAt returns when the hold stops waiting. waitDeadline only limits the time in the queue: until a node responds, the hold gets at
+// least as long as a try-lock, unless every address has already failed.
 func (m *stateMachine) giveUpAt() time.Duration {
 	switch {
 	case m.requestCount == 0:
@@ -171,11 +172,12 @@ func (m *stateMachine) isQueued() bool {
 func (m *stateMachine) longPollWait() time.Duration {
 	return min(m.ttl/longPollWaitDivisor, longPollWaitMax)
 }
+
 func (m *stateMachine) responseTimeout() time.Duration {
 	return min(m.ttl/responseTimeoutDivisor, responseTimeoutMax)
 }
 
-// look ends what has run out of time.
+// checkDeadlines applies the state transitions caused by deadlines that have passed.
 func (m *stateMachine) checkDeadlines(now time.Duration) {
 	switch m.state {
 	case stateHeld:
@@ -189,14 +191,14 @@ func (m *stateMachine) checkDeadlines(now time.Duration) {
 			m.terminate(stateFailed, "unreachable", now, true)
 		}
 	default:
-		// One release is sent in any case: if the cluster was down, so was the time of its leases.
+		// Always send at least one release: lease time does not advance during a cluster outage, so the locks may still be held.
 		if now >= m.leaseEndsAt && m.isReleaseSent && m.current == nil {
 			m.finish()
 		}
 	}
 }
 
-// release gives up the locks, or the wait for them.
+// release releases the locks or cancels the wait for them.
 func (m *stateMachine) release(now time.Duration) {
 	m.checkDeadlines(now)
 	if m.state == stateWaiting || m.state == stateHeld {
@@ -204,7 +206,7 @@ func (m *stateMachine) release(now time.Duration) {
 	}
 }
 
-// answered takes in the answer to a request.
+// onResponse handles the response to the request with the given number.
 func (m *stateMachine) onResponse(number, status int, resp response, now time.Duration) {
 	m.checkDeadlines(now)
 	r := m.findInFlight(number)
@@ -226,7 +228,7 @@ func (m *stateMachine) onResponse(number, status int, resp response, now time.Du
 	}
 }
 
-// failed notes that a request has no answer that helps, and will get none.
+// onFailure records that a request failed or got an unusable response. If it was the current request, the hold fails over.
 func (m *stateMachine) onFailure(number int, message string, severity severity, now time.Duration) {
 	r := m.findInFlight(number)
 	if r == nil {
@@ -239,19 +241,19 @@ func (m *stateMachine) onFailure(number int, message string, severity severity, 
 	}
 }
 
-// interrupted repeats a request on the same node, without counting a failure: only its connection has ended.
+// onInterrupted handles a dropped connection by retrying on the same node, without counting a failure.
 func (m *stateMachine) onInterrupted(r *request, now time.Duration) {
 	m.inFlight = slices.DeleteFunc(m.inFlight, func(other *request) bool { return other == r })
 	if r != m.current {
 		return
 	}
 	m.current, m.lastCompleted, m.isNodeResponsive, m.sendAt = nil, nil, false, now
-	if r.wait > 0 { // avoids a busy loop if a proxy ends every long poll at once
+	if r.wait > 0 { // avoid a busy loop if a proxy drops every long poll immediately
 		m.sendAt = max(now, r.sentAt+retryDelayMin)
 	}
 }
 
-// counts reports whether an answer to the request would still matter.
+// isInFlight reports whether a response to r would still be accepted.
 func (m *stateMachine) isInFlight(r *request) bool {
 	return slices.Contains(m.inFlight, r)
 }
@@ -290,7 +292,8 @@ func (m *stateMachine) startRequest(now time.Duration) *request {
 	return r
 }
 
-// waitAtNode returns how long a node may delay the next answer. Only one that has just answered is trusted to do so.
+// nextWait returns the long-poll duration for the next request. It is 0 until the node has responded, so that an unresponsive node is
+// detected quickly.
 func (m *stateMachine) nextWait() time.Duration {
 	if m.isNodeResponsive && m.mayLongPoll && (m.mayQueue || m.tokens != nil) {
 		return m.longPollWait().Truncate(time.Millisecond)
@@ -305,7 +308,7 @@ func (m *stateMachine) inFlightLimit() int {
 	return 1
 }
 
-// take follows the answer to a hold request. It returns false if no node would answer so.
+// onHoldResponse handles a 200 response to a hold request. It returns false if the response is unusable.
 func (m *stateMachine) onHoldResponse(r *request, resp response, now time.Duration) bool {
 	switch {
 	case resp.State == "held":
@@ -332,13 +335,13 @@ func (m *stateMachine) onGrant(r *request, resp response, now time.Duration) boo
 	if !(resp.TTL > 0) || len(tokens) == 0 {
 		return false
 	}
-	// Never longer than asked for: the end of a release counts on that.
+	// Cap at the requested TTL, which leaseEndsAt relies on.
 	localDeadline := r.sentAt + time.Duration(min(resp.TTL, float64(m.ttl.Milliseconds()))*float64(time.Millisecond))
 	if m.state == stateWaiting && localDeadline <= now {
-		return false // the answer took longer than the locks are held
+		return false // the grant expired before the response arrived
 	}
 	if m.state == stateHeld && !slices.Equal(tokens, m.tokens) {
-		m.terminate(stateLost, "unknown", now, true) // other tokens are other locks
+		m.terminate(stateLost, "unknown", now, true) // different tokens mean a different grant
 		return true
 	}
 	m.state, m.tokens, m.localDeadline = stateHeld, tokens, max(m.localDeadline, localDeadline)
@@ -358,7 +361,7 @@ func (m *stateMachine) onReleaseResponse(resp response) bool {
 	return true
 }
 
-// reject follows an error that every node would return.
+// onRejection handles an error that every node would return.
 func (m *stateMachine) onRejection(resp response, now time.Duration) {
 	if m.isReleasing {
 		m.finish()
@@ -368,7 +371,7 @@ func (m *stateMachine) onRejection(resp response, now time.Duration) {
 	m.terminate(stateFailed, resp.Reason, now, m.holdAttempts > 1)
 }
 
-// hear notes that a node works. Answers to earlier requests are no news.
+// recordSuccess records that r's node is responsive, and drops r and all earlier requests, whose responses would be stale.
 func (m *stateMachine) recordSuccess(r *request) {
 	m.inFlight = slices.DeleteFunc(m.inFlight, func(other *request) bool { return other.number <= r.number })
 	m.node, m.isNodeResponsive = r.node, true
@@ -384,10 +387,10 @@ func (m *stateMachine) recordFailure(r *request, message string, severity severi
 	}
 }
 
-// tryAnother turns to the next node. After each round through all nodes there is a pause, twice as long each time.
+// failOver moves on to the next node. After each full round of nodes, it backs off exponentially.
 func (m *stateMachine) failOver(r *request, now time.Duration) {
 	m.current, m.lastCompleted, m.isNodeResponsive = nil, nil, false
-	if m.node == r.node { // otherwise another node has answered late
+	if m.node == r.node { // otherwise a late response has already switched nodes
 		m.node = (r.node + 1) % m.nodeCount
 	}
 	m.failureCount++
@@ -399,7 +402,7 @@ func (m *stateMachine) failOver(r *request, now time.Duration) {
 	}
 }
 
-// end makes the state final. Unless the cluster knows already, a release follows.
+// terminate moves the hold to a final state. A release follows if mustRelease is set and a hold request was ever sent.
 func (m *stateMachine) terminate(state state, reason string, now time.Duration, mustRelease bool) {
 	m.state, m.reason = state, reason
 	m.inFlight, m.current, m.lastCompleted = nil, nil, nil

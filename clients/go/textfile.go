@@ -8,7 +8,7 @@ import (
 	"unicode/utf16"
 )
 
-// readText reads UTF-8, or UTF-16 in either byte order. The result has no byte order mark, and its lines end with "\n".
+// readText reads a UTF-8 or UTF-16 (either byte order) file, strips the byte order mark, and normalizes line endings to "\n".
 func readText(path string) (string, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -25,7 +25,8 @@ func readText(path string) (string, error) {
 	return strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(text), nil
 }
 
-// utf16Order returns nil for UTF-8. Without a byte order mark, the zero byte of the first character shows the order.
+// utf16Order returns the byte order of UTF-16 data, or nil for UTF-8. Without a byte order mark, it infers the order from the position of
+// the zero byte in the first character.
 func utf16Order(data []byte) binary.ByteOrder {
 	switch {
 	case len(data) < 2 || len(data)%2 != 0:

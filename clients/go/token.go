@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 )
 
-// accessToken may be replaced in its file while the program runs.
+// accessToken holds the client's access token. A token that comes from a file can be rotated at run time.
 type accessToken struct {
 	file     string
 	text     atomic.Pointer[string] // nil until the file has been read
@@ -18,7 +18,7 @@ type accessToken struct {
 func newAccessToken(config Config) (*accessToken, error) {
 	t := &accessToken{file: config.TokenFile}
 	if t.file != "" {
-		_ = t.load() // Acquire retries, and reports the error
+		_ = t.load() // on failure, Acquire retries and reports the error
 		return t, nil
 	}
 	text, err := parseToken(config.Token)
@@ -42,7 +42,7 @@ func (t *accessToken) read() (string, error) {
 	return parseToken(text)
 }
 
-// load reads the file unless that has succeeded before.
+// load reads the token file, unless a token has already been loaded.
 func (t *accessToken) load() error {
 	if t.text.Load() != nil {
 		return nil
@@ -54,11 +54,11 @@ func (t *accessToken) load() error {
 	return err
 }
 
-// get requires a successful load.
+// get returns the current token. It must not be called before load has succeeded.
 func (t *accessToken) get() string { return *t.text.Load() }
 
-// reload reads the file after a node has rejected a token, and reports whether there is a different one. A missing, empty or
-// invalid file is probably being replaced, and leaves the token as it is.
+// reload rereads the file after a node has rejected a token, and reports whether a different token is now available. If the file is
+// missing, empty or invalid, it is probably being replaced, so the current token is kept.
 func (t *accessToken) reload(rejected string) bool {
 	t.reloadMu.Lock()
 	defer t.reloadMu.Unlock()

@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	// Firewalls drop idle connections silently. This is shorter than their usual limits.
+	// Idle connections are closed after this time. It is below typical firewall timeouts, which drop connections silently.
 	idleTimeout = 15 * time.Second
-	// A WebSocket message takes no more requests beyond this size. A larger request is sent as a plain one.
+	// No more requests are added to a WebSocket message once it reaches this size. A single larger request is sent over plain HTTP.
 	batchBytesMax = 64 << 10
 )
 
-// errInterrupted makes a hold repeat its request at once, on the same node: the connection has ended, but the node may be healthy.
+// errInterrupted means that the connection was dropped but the node may be healthy. The hold retries immediately on the same node.
 var errInterrupted = errors.New("the connection was interrupted")
 
-// transport sends requests to nodes: on one WebSocket per address in use, or as plain requests where the upgrade fails.
+// transport sends requests to nodes. It uses one WebSocket per active address, and falls back to plain HTTP if the upgrade fails.
 //
-// Holds call it with their mutex locked. It therefore never blocks, and calls hold.receive and hold.fail only on its own
-// goroutines, with mu unlocked.
+// Holds call the transport with their own mutex held. It therefore never blocks, and it calls hold.onResponse and hold.onFailure only
+// from its own goroutines, without holding mu.
 type transport struct {
 	nodes  []*node
 	tls    *tls.Config
@@ -35,30 +35,30 @@ type transport struct {
 	lookup func(ctx context.Context, host string) ([]string, error)
 	dial   func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Written with mu locked.
-	firstNode    atomic.Int32           // the node at which new holds start
-	leader       atomic.Pointer[socket] // nil unless an open socket reports that its node leads
-	addressCount atomic.Int32           // of all nodes
+	// Written only while mu is held.
+	firstNode    atomic.Int32           // index of the node that new holds try first
+	leader       atomic.Pointer[socket] // the open socket whose node reports being the leader, or nil
+	addressCount atomic.Int32           // total across all nodes
 
 	mu           sync.Mutex // also guards all nodes, addresses, sockets and calls
 	sockets      map[*socket]struct{}
-	nextLookupAt time.Duration // of all host names, on the clock of request.sent
+	nextLookupAt time.Duration // when to re-resolve all host names; same clock as request.sentAt
 	search       leaderSearch
 	isClosed     bool
 }
 
-// call is a request in flight.
+// call is the transport's state for a request in flight.
 type call struct {
 	*request
 	hold      *hold
 	node      *node
-	hasWaiter bool // a goroutine of the application waits for the response
+	hasWaiter bool // an application goroutine is blocked on the response
 
 	address             *address
-	socket              *socket            // nil for a plain request
-	n                   int64              // the number on the socket
-	abort               context.CancelFunc // of a plain request
-	responseCountAtSend uint64             // that counter of the socket or address when the call was sent
+	socket              *socket            // nil for a plain HTTP request
+	n                   int64              // call number on the socket
+	abort               context.CancelFunc // cancels a plain HTTP request
+	responseCountAtSend uint64             // responseCount of the socket or address when the call was sent
 	failedDials         int
 	isCancelled         bool
 }
@@ -98,7 +98,7 @@ func (t *transport) send(c *call) {
 	}
 }
 
-// cancel abandons a call whose response no longer counts.
+// cancel abandons a call whose response is no longer needed.
 func (t *transport) cancel(c *call) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,7 +114,7 @@ func (t *transport) cancel(c *call) {
 	}
 }
 
-// late demotes the address of a call that is overdue, unless other responses have arrived since the call was sent.
+// onOverdue demotes the address of an overdue call, unless it has delivered other responses since the call was sent.
 func (t *transport) onOverdue(c *call) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -143,7 +143,7 @@ func (t *transport) close() {
 	}
 }
 
-// newRequest returns a request with the headers that plain requests and upgrades share.
+// newRequest returns an HTTP request with the headers common to plain requests and WebSocket upgrades.
 func (n *node) newRequest(ctx context.Context, method, path, token string, body io.Reader) (*http.Request, error) {
 	r, err := http.NewRequestWithContext(ctx, method, n.url.String()+path, body)
 	if err != nil {
@@ -156,9 +156,10 @@ func (n *node) newRequest(ctx context.Context, method, path, token string, body 
 	return r, nil
 }
 
-// The following need t.mu.
+// The methods below require t.mu to be held.
 
-// route passes a call to the first address of its node. If it returns a socket, the call is queued there, and has yet to be flushed.
+// route assigns a call to its node's first address. If it returns a socket, the call is queued there, and the caller must flush the
+// socket or notify its writer.
 func (t *transport) route(c *call) *socket {
 	n := c.node
 	c.address, c.socket, c.abort = nil, nil, nil
@@ -183,9 +184,9 @@ func (t *transport) route(c *call) *socket {
 	return a.socket
 }
 
-// reroute routes a call again that has not reached a node.
+// reroute routes a call again after it failed to reach a node.
 func (t *transport) reroute(c *call) {
-	if c.wait > 0 { // the new address has not proven itself, and may limit long polls
+	if c.wait > 0 { // no long poll yet: the new address may be unresponsive, or limit long polls
 		c.address, c.socket, c.abort = nil, nil, nil
 		failAll([]*call{c}, errInterrupted)
 	} else if s := t.route(c); s != nil {
@@ -193,7 +194,7 @@ func (t *transport) reroute(c *call) {
 	}
 }
 
-// failOver tries the other addresses of the node if a call could not connect. Otherwise the call fails.
+// failOver reroutes a call to the node's next address after a dial error. In all other cases, it fails the call.
 func (t *transport) failOver(c *call, err error) {
 	var opErr *net.OpError
 	c.failedDials++

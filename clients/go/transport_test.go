@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-// write returns a file with this text.
+// writeTempFile writes text to a temporary file and returns its path.
 func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "file")
@@ -97,7 +97,7 @@ func TestClosedIdleConnectionDoesNotCountAsFailure(t *testing.T) {
 		if !isReused {
 			return false
 		}
-		// Such as a proxy that closes the connection just when it is used again.
+		// Simulate a proxy that closes an idle connection just as it is reused.
 		connection, _, err := w.(http.Hijacker).Hijack()
 		if err != nil {
 			t.Error(err)
@@ -114,7 +114,8 @@ func TestClosedIdleConnectionDoesNotCountAsFailure(t *testing.T) {
 	}
 }
 
-// byName returns a client of one host name, whose addresses 10.0.0.1, 10.0.0.2 and so on are mapped to the nodes.
+// connectByHostName returns a client with a single host name that resolves to 10.0.0.1, 10.0.0.2 and so on. Connections to these
+// addresses are redirected to the given nodes.
 func connectByHostName(nodes ...*fakeNode) *Locks {
 	locks := nodes[0].cluster.connect(Config{Nodes: []string{"locks.test"}})
 	var ips []string
@@ -156,7 +157,7 @@ func TestFailingAddressOfHostNameIsSkipped(t *testing.T) {
 		"refuses connections": (*fakeNode).kill,
 		"hangs":               func(n *fakeNode) { n.intercept(hang) },
 		"hangs after upgrade": func(n *fakeNode) { n.intercept(hang); n.interceptUpgrade(passThrough) },
-		"hangs without one":   func(n *fakeNode) { n.intercept(hang); n.interceptUpgrade(respondWith(404, "")) },
+		"hangs on plain HTTP": func(n *fakeNode) { n.intercept(hang); n.interceptUpgrade(respondWith(404, "")) },
 		"returns 503": func(n *fakeNode) {
 			n.intercept(respondWith(503, `{"reason": "NO_LEADER"}`))
 			n.interceptUpgrade(passThrough)
@@ -177,8 +178,8 @@ func TestFailingAddressOfHostNameIsSkipped(t *testing.T) {
 func TestFailedUpgradeFallsBackAndIsRetried(t *testing.T) {
 	t.Parallel()
 	for name, upgrade := range map[string]interceptor{
-		"hangs": hang,
-		"drops": func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) },
+		"hangs":            hang,
+		"drops connection": func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) },
 		"wrong accept key": func(_ http.ResponseWriter, r *http.Request) bool {
 			r.Header.Set("Sec-WebSocket-Key", "another")
 			return false
@@ -268,7 +269,7 @@ func TestLargeRequestIsSentOverPlainHTTP(t *testing.T) {
 	}
 }
 
-// A delay that is never lifted would hold back all requests but renewals.
+// A leaked write delay would block all requests except renewals.
 func TestWriteDelaysAreLiftedAfterCancelOrRelease(t *testing.T) {
 	t.Parallel()
 	node := newFakeCluster(t).startNode()
@@ -294,7 +295,7 @@ func TestWriteDelaysAreLiftedAfterCancelOrRelease(t *testing.T) {
 	locks.Close()
 	for ctx := testContext(t); socket != nil && socket.writeDelays.Load() != 0; runtime.Gosched() {
 		if ctx.Err() != nil {
-			t.Fatalf("%d delays are left", socket.writeDelays.Load())
+			t.Fatalf("%d write delays leaked", socket.writeDelays.Load())
 		}
 	}
 }

@@ -18,7 +18,7 @@ const (
 
 var errUnauthorized = errors.New("the node rejected the access token")
 
-// upgrade performs the opening handshake of RFC 6455, and returns the connection.
+// upgrade performs the WebSocket opening handshake (RFC 6455) and returns the connection.
 func (a *address) upgrade(ctx context.Context, token string) (io.ReadWriteCloser, error) {
 	nonce := make([]byte, 16)
 	if _, err := rand.Read(nonce); err != nil {

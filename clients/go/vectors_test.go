@@ -13,7 +13,7 @@ import (
 
 const vectorsDir = "../../tests/vectors"
 
-// step has one field, as the README.md of the scripts says.
+// step is one step of a test vector. Exactly one field is set; see tests/vectors/README.md.
 type step struct {
 	Start *struct {
 		Nodes   int
@@ -44,12 +44,12 @@ type expectedRequest struct {
 	Body map[string]any
 }
 
-// player runs a script against the machine.
+// vectorRunner runs a test vector against the state machine.
 type vectorRunner struct {
 	monotonic, wall time.Duration
 	clock           *suspendClock
 	machine         stateMachine
-	unchecked       []*request // that no step has named yet
+	unchecked       []*request // requests not yet matched by a "sends" step
 	sent            []*request
 	inFlight        []*request
 }
@@ -61,7 +61,7 @@ func (runner *vectorRunner) runStep(s step) error {
 	case s.Is != nil:
 		return runner.checkState(s.Is)
 	case len(runner.unchecked) > 0:
-		return fmt.Errorf("it also sends %+v", runner.unchecked[0])
+		return fmt.Errorf("unexpected request %+v", runner.unchecked[0])
 	case s.Start != nil:
 		deadline := never
 		if s.Start.Timeout != nil {
@@ -89,7 +89,7 @@ func (runner *vectorRunner) runStep(s step) error {
 	case s.Release != nil:
 		runner.machine.release(runner.clock.now())
 	default:
-		return fmt.Errorf("this player does not know the step")
+		return fmt.Errorf("unknown step")
 	}
 	now := runner.clock.now()
 	for r := runner.machine.nextRequest(now); r != nil; r = runner.machine.nextRequest(now) {
@@ -100,7 +100,7 @@ func (runner *vectorRunner) runStep(s step) error {
 
 func (runner *vectorRunner) checkRequest(want expectedRequest) error {
 	if len(runner.unchecked) == 0 {
-		return fmt.Errorf("it sends nothing")
+		return fmt.Errorf("no request was sent")
 	}
 	r := runner.unchecked[0]
 	runner.unchecked = runner.unchecked[1:]
@@ -116,7 +116,7 @@ func (runner *vectorRunner) checkRequest(want expectedRequest) error {
 		got.Body[field] = body[field]
 	}
 	if !reflect.DeepEqual(got, want) {
-		return fmt.Errorf("it sends %+v, with the body %s", got, text)
+		return fmt.Errorf("got request %+v with body %s", got, text)
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func (runner *vectorRunner) checkState(want map[string]any) error {
 	}
 	for field, value := range want {
 		if got[field] != value {
-			return fmt.Errorf("it is %v", got)
+			return fmt.Errorf("got state %v", got)
 		}
 	}
 	return nil
@@ -146,7 +146,7 @@ func TestStateMachinePassesSharedVectors(t *testing.T) {
 	scripts, _ := filepath.Glob(filepath.Join(vectorsDir, "*.json"))
 	if len(scripts) == 0 {
 		skipOutsideCheckout(t)
-		t.Fatalf("there are no scripts in %s", vectorsDir)
+		t.Fatalf("no test vectors in %s", vectorsDir)
 	}
 	for _, script := range scripts {
 		script := script
@@ -171,13 +171,13 @@ func TestStateMachinePassesSharedVectors(t *testing.T) {
 				}
 			}
 			if len(runner.unchecked) > 0 {
-				t.Fatalf("at the end it also sends %+v", runner.unchecked[0])
+				t.Fatalf("unexpected request after the last step: %+v", runner.unchecked[0])
 			}
 		})
 	}
 }
 
-// skipOutsideOfCheckout ends a test of a copy of this module, which lacks the rest of Leasehold.
+// skipOutsideCheckout skips the test if this module was copied out of the Leasehold repository.
 func skipOutsideCheckout(t *testing.T) {
 	t.Helper()
 	if _, err := os.Stat("../../proto/leasehold"); err != nil {

@@ -9,25 +9,26 @@ import (
 	"sync/atomic"
 )
 
-// This much fits into the empty send buffer of any system.
+// A write of this size fits in an empty send buffer on any system, so it cannot block.
 const directWriteBytesMax = 4 << 10
 
-// writer is the sending half of a socket. A sequential caller writes by itself, which saves a goroutine switch per request.
+// writer is the sending half of a socket. A goroutine that sends one request at a time writes directly, which saves a goroutine switch
+// per request.
 //
-// Otherwise the writer's goroutine sends all queued calls in one message, because they then share a log entry, which costs the
-// cluster far more than a request does. Callers that a response has woken are likely to send again, so it lets them run first.
+// Otherwise the writer goroutine batches all queued calls into one message. The calls then share a log entry, which costs the cluster far
+// more than a request does. Goroutines just woken by a response are likely to send again, so the writer lets them run first.
 type writer struct {
 	hasWork     *sync.Cond
 	queue       []*call
 	pong        []byte
-	hasRenewal  bool         // in the queue; renewals are never delayed
-	writeDelays atomic.Int32 // woken callers that have not run yet, plus one while responses are dispatched
+	hasRenewal  bool         // the queue contains a renewal, which must not be delayed
+	writeDelays atomic.Int32 // woken goroutines that have not run yet, plus one during dispatch
 
-	lastSent      int64 // the highest number written
-	lastConfirmed int64 // the highest number with a response; the node has read everything up to it
-	wokenCount    int   // callers that responses have woken since the last write
+	lastSent      int64 // highest call number written
+	lastConfirmed int64 // highest call number with a response; the node has read all calls up to it
+	wokenCount    int   // goroutines woken by responses since the last write
 
-	isWriting  bool // grants the use of the following fields without the mutex
+	isWriting  bool // the goroutine that sets this may use the fields below without the mutex
 	out        io.Writer
 	maskSource io.Reader
 	buffer     []byte
@@ -58,7 +59,7 @@ func (s *socket) writeLoop() {
 			s.hasWork.Wait()
 			continue
 		}
-		if len(s.queue) < s.wokenCount && !s.hasRenewal { // the last callers have only just resumed
+		if len(s.queue) < s.wokenCount && !s.hasRenewal { // some woken goroutines have not queued their next call yet
 			s.transport.mu.Unlock()
 			runtime.Gosched()
 			s.transport.mu.Lock()
@@ -69,7 +70,7 @@ func (s *socket) writeLoop() {
 	}
 }
 
-// The following need transport.mu.
+// The methods below require transport.mu to be held.
 
 func (s *socket) startWriter(out io.Writer) {
 	s.out, s.maskSource, s.buffer = out, bufio.NewReaderSize(rand.Reader, 256), make([]byte, frameHeaderMax)
@@ -80,15 +81,15 @@ func (s *socket) shouldFlush() bool {
 	return !s.isWriting && (s.pong != nil || len(s.queue) > 0 && (s.hasRenewal || s.writeDelays.Load() == 0))
 }
 
-// notify wakes the writer's goroutine if it has work.
+// notifyWriter wakes the writer goroutine if there is anything to flush.
 func (s *socket) notifyWriter() {
 	if s.shouldFlush() {
 		s.hasWork.Signal()
 	}
 }
 
-// isSequential reports whether the caller should flush: no other caller is about to add to the message, and the write cannot block,
-// because the node has read all earlier requests.
+// canWriteDirectly reports whether the calling goroutine should flush the queue itself. This requires that no other goroutine is about to
+// add a call, and that the write cannot block: it is small, and the node has read all earlier requests.
 func (s *socket) canWriteDirectly() bool {
 	if s.phase != phaseOpen || s.isWriting || s.wokenCount > 1 || s.lastConfirmed < s.lastSent {
 		return false
@@ -102,8 +103,8 @@ func (s *socket) canWriteDirectly() bool {
 	return true
 }
 
-// flush writes one message, with the mutex unlocked meanwhile. It ignores errors: the reader gets them too, and first receives
-// any remaining responses and the close code.
+// flush writes one message, releasing the mutex during the write. It ignores write errors: the reader sees the failure too, after
+// receiving any remaining responses and the close code.
 func (s *socket) flush() {
 	b, taken, separator := s.buffer[:frameHeaderMax], 0, byte('[')
 	for ; taken < len(s.queue) && len(b) < batchBytesMax; taken++ {
