@@ -15,25 +15,25 @@ import java.util.function.Function;
  */
 final class Actors {
     private static final class Actor {
-        private String client = UUID.randomUUID().toString();
-        private final List<Keeper> holds = new ArrayList<>();
+        private String clientId = UUID.randomUUID().toString();
+        private final List<HoldDriver> holds = new ArrayList<>();
     }
 
     private final Map<String, Actor> actors = new HashMap<>();
 
     /** Begins a hold of this actor, for which it is given the {@code client} to ask as. */
-    synchronized Keeper begin(String name, Function<String, Keeper> hold) {
+    synchronized HoldDriver startHold(String name, Function<String, HoldDriver> factory) {
         actors.values().removeIf(actor -> {
-            actor.holds.removeIf(Keeper::isConfirmed);
+            actor.holds.removeIf(HoldDriver::isReleaseConfirmed);
             return actor.holds.isEmpty();
         });
         var actor = actors.computeIfAbsent(name, key -> new Actor());
-        if (actor.holds.stream().anyMatch(before -> !before.isWaiting() && !before.isHeld())) {
-            actor.client = UUID.randomUUID().toString();
+        if (actor.holds.stream().anyMatch(earlier -> !earlier.isWaiting() && !earlier.isHeld())) {
+            actor.clientId = UUID.randomUUID().toString();
             actor.holds.clear();
         }
-        var begun = hold.apply(actor.client);
-        actor.holds.add(begun);
-        return begun;
+        var driver = factory.apply(actor.clientId);
+        actor.holds.add(driver);
+        return driver;
     }
 }

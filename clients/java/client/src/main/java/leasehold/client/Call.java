@@ -7,7 +7,7 @@ import java.util.Map;
 /** One request to one node, on either transport. It ends with one notification, unless it is cancelled. Confined to the loop. */
 abstract class Call {
     /** The transport that has the request. */
-    interface Carrier {
+    interface Transport {
         void cancel(Call call);
 
         /** The response is overdue, but still counts. */
@@ -23,9 +23,9 @@ abstract class Call {
     final boolean isLongPoll;
 
     /** Null while the node's name is being resolved. */
-    Carrier carrier;
+    Transport transport;
     /** The carrier's count of received messages when it took the request. */
-    long receivedBefore;
+    long receivedCountAtSend;
     /** Identifies the request on a WebSocket. */
     long number;
     /** The IP address that it was first sent to. A later one has had too little time to be blamed for a late response. */
@@ -45,7 +45,7 @@ abstract class Call {
     abstract void onResponse(int status, Object body);
 
     /** A failure is transient if a connection that had worked was closed: the node itself may be healthy. */
-    abstract void onFailure(String why, boolean isTransient);
+    abstract void onFailure(String message, boolean isTransient);
 
     /** Any thread may call it. */
     final boolean isDone() {
@@ -53,37 +53,37 @@ abstract class Call {
     }
 
     final boolean fitsWebSocket() {
-        return body.length <= WebSocket.BATCH_BYTES && (path.equals(Hold.HOLD) || path.equals(Hold.RELEASE));
+        return body.length <= WebSocket.BATCH_BYTES && (path.equals(Hold.HOLD_PATH) || path.equals(Hold.RELEASE_PATH));
     }
 
-    final void respond(int status, Object response) {
+    final void complete(int status, Object response) {
         if (!isDone) {
             isDone = true;
             onResponse(status, status == 401 ? node.explainRejection(response) : response);
         }
     }
 
-    final void fail(String why, boolean isTransient) {
+    final void fail(String message, boolean isTransient) {
         if (!isDone) {
             isDone = true;
-            onFailure(why, isTransient);
+            onFailure(message, isTransient);
         }
     }
 
     final void cancel() {
         if (!isDone) {
             isDone = true;
-            if (carrier != null) {
-                carrier.cancel(this);
+            if (transport != null) {
+                transport.cancel(this);
             }
         }
     }
 
     final void reportLate() {
-        if (carrier == null) {
+        if (transport == null) {
             node.cluster.reportFailure(node);
         } else {
-            carrier.reportLate(this);
+            transport.reportLate(this);
         }
     }
 }

@@ -12,13 +12,13 @@ import java.util.function.LongSupplier;
  */
 final class Clock {
     /** The two clocks are never read at the same moment, and this must not add up. No suspend is that short. */
-    private static final long NOISE = TimeUnit.MILLISECONDS.toNanos(50);
+    private static final long JITTER_MAX = TimeUnit.MILLISECONDS.toNanos(50);
 
     /**
-     * @param wallAhead the wall clock minus the monotonic clock
+     * @param wallOffset the wall clock minus the monotonic clock
      * @param suspended the total of all gains
      */
-    private record Offsets(long wallAhead, long suspended) {}
+    private record Offsets(long wallOffset, long suspended) {}
 
     private final LongSupplier monotonic;
     private final LongSupplier wall;
@@ -37,22 +37,22 @@ final class Clock {
     }
 
     /** Converts a duration of any size to the range from 0 to {@link Hold#NEVER}. */
-    static long nanos(Duration duration) {
+    static long clampedNanos(Duration duration) {
         return Math.max(Math.min(TimeUnit.NANOSECONDS.convert(duration), Hold.NEVER), 0);
     }
 
     long now() {
-        var known = offsets;
+        var current = offsets;
         long now = monotonic.getAsLong();
-        long gain = wall.getAsLong() - now - known.wallAhead();
-        return gain >= 0 && gain <= NOISE ? now - start + known.suspended() : adjust();
+        long gain = wall.getAsLong() - now - current.wallOffset();
+        return gain >= 0 && gain <= JITTER_MAX ? now - start + current.suspended() : adjust();
     }
 
     private synchronized long adjust() {
         long now = monotonic.getAsLong();
-        long gain = wall.getAsLong() - now - offsets.wallAhead();
-        if (gain > NOISE || gain < 0) {
-            offsets = new Offsets(offsets.wallAhead() + gain, offsets.suspended() + Math.max(gain, 0));
+        long gain = wall.getAsLong() - now - offsets.wallOffset();
+        if (gain > JITTER_MAX || gain < 0) {
+            offsets = new Offsets(offsets.wallOffset() + gain, offsets.suspended() + Math.max(gain, 0));
         }
         return now - start + offsets.suspended();
     }

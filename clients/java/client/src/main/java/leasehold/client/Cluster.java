@@ -9,14 +9,14 @@ final class Cluster {
     final List<Node> nodes;
     final LeaderSearch leaderSearch;
     /** Runs whenever a node's WebSocket has opened. */
-    final Runnable onMultiplexed;
+    final Runnable onWebSocketOpen;
 
     private volatile int preferred;
     /** Whether the preferred node was chosen for a response, rather than for its position in the list. */
-    private boolean isProven;
+    private boolean hasPreferredResponded;
 
-    Cluster(Settings settings, Loop loop, Runnable onMultiplexed) {
-        this.onMultiplexed = onMultiplexed;
+    Cluster(Settings settings, EventLoop loop, Runnable onWebSocketOpen) {
+        this.onWebSocketOpen = onWebSocketOpen;
         nodes = settings.nodes().stream()
                 .map(address -> new Node(this, loop, address, settings.token(), InetAddress::getAllByName))
                 .toList();
@@ -35,17 +35,17 @@ final class Cluster {
     }
 
     /** Returns whether the preferred node is connected and reports that it is the leader. */
-    boolean isAtLeader() {
+    boolean isConnectedToLeader() {
         return preferred().isMultiplexed() && preferred().connection().isLeader();
     }
 
     void prefer(Node node) {
         preferred = nodes.indexOf(node);
-        isProven = true;
+        hasPreferredResponded = true;
     }
 
     void reportSuccess(Node node) {
-        if (!isProven) {
+        if (!hasPreferredResponded) {
             prefer(node);
         }
     }
@@ -53,7 +53,7 @@ final class Cluster {
     void reportFailure(Node node) {
         if (node == preferred()) {
             preferred = (preferred + 1) % nodes.size();
-            isProven = false;
+            hasPreferredResponded = false;
         }
     }
 

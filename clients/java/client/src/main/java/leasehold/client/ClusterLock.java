@@ -44,12 +44,12 @@ public final class ClusterLock implements Lock {
 
     @Override
     public void unlock() {
-        HeldLock mine;
+        HeldLock hold;
         synchronized (holds) {
-            mine = held();
-            holds.remove(mine);
+            hold = held();
+            holds.remove(hold);
         }
-        mine.close();
+        hold.close();
     }
 
     /**

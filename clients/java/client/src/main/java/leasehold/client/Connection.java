@@ -8,15 +8,15 @@ import java.util.List;
 import java.util.Map;
 
 /** The requests on one {@link WebSocket}, and the verdict on it. Confined to the loop. */
-final class Connection implements Call.Carrier, WebSocket.Listener {
+final class Connection implements Call.Transport, WebSocket.Listener {
     /** How long requests wait for the response to the upgrade before they go as plain requests. */
-    private static final long UPGRADE_WAIT = SECONDS.toNanos(1);
+    private static final long FALLBACK_DELAY = SECONDS.toNanos(1);
 
-    private static final long HANDSHAKE_MAX = SECONDS.toNanos(10);
+    private static final long HANDSHAKE_TIMEOUT = SECONDS.toNanos(10);
     /** A connection without responses has worked if it stayed open for this long. */
-    private static final long STABLE = SECONDS.toNanos(1);
+    private static final long HEALTHY_UPTIME_MIN = SECONDS.toNanos(1);
     /** How long the close frame may take to be written. */
-    private static final long CLOSE_MAX = SECONDS.toNanos(1);
+    private static final long CLOSE_TIMEOUT = SECONDS.toNanos(1);
 
     private enum State {
         CONNECTING,
@@ -28,17 +28,17 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     final Node node;
     final Endpoint endpoint;
 
-    private final Loop loop;
+    private final EventLoop loop;
     private final WebSocket socket;
     private final Map<Long, Call> calls = new LinkedHashMap<>();
-    private final Loop.Timer upgradeOverdue;
-    private final Loop.Timer deadline;
+    private final EventLoop.Timer fallbackTimer;
+    private final EventLoop.Timer abortTimer;
     private State state = State.CONNECTING;
     private boolean isLeader;
     private boolean hasResponded;
-    private boolean isFlushDue;
-    private long lastNumber;
-    private long received;
+    private boolean isFlushScheduled;
+    private long lastRequestNumber;
+    private long receivedCount;
     private long openedAt;
     private long idleSince;
 
@@ -47,16 +47,16 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         this.endpoint = endpoint;
         loop = node.loop;
         socket = new WebSocket(node, endpoint.ip, this);
-        upgradeOverdue = loop.timer(this::fallBack);
-        deadline = loop.timer(() -> {
+        fallbackTimer = loop.newTimer(this::fallBack);
+        abortTimer = loop.newTimer(() -> {
             socket.abort();
-            onEnd("connection timed out", false);
+            onClosed("connection timed out", false);
         });
     }
 
     static Connection open(Node node, Endpoint endpoint) {
         var connection = new Connection(node, endpoint);
-        connection.deadline.setAfter(HANDSHAKE_MAX);
+        connection.abortTimer.setAfter(HANDSHAKE_TIMEOUT);
         connection.socket.start();
         return connection;
     }
@@ -82,9 +82,9 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     }
 
     void send(Call call) {
-        call.carrier = this;
-        call.number = ++lastNumber;
-        call.receivedBefore = received;
+        call.transport = this;
+        call.number = ++lastRequestNumber;
+        call.receivedCountAtSend = receivedCount;
         calls.put(call.number, call);
         if (isOpen()) {
             write(call);
@@ -93,10 +93,10 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
 
     /** Takes no more requests, and closes once the present ones have ended. Those that are not sent yet are rerouted. */
     void retire() {
-        node.forget(this);
+        node.detach(this);
         if (!isOpen()) {
             close();
-            takeCalls().forEach(node::reroute);
+            drainCalls().forEach(node::reroute);
         } else if (calls.isEmpty()) {
             close();
         }
@@ -110,9 +110,9 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
 
     @Override
     public void reportLate(Call call) {
-        if (isInUse() && call.receivedBefore == received && call.firstEndpoint == endpoint) {
+        if (isActive() && call.receivedCountAtSend == receivedCount && call.firstEndpoint == endpoint) {
             // A hung node cannot be told from a proxy that lets the upgrade hang.
-            endpoint.isPlain = !isOpen();
+            endpoint.usesFallback = !isOpen();
             node.demote(endpoint);
             fallBack();
         }
@@ -120,7 +120,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
 
     @Override
     public void reportInvalid() {
-        if (isInUse()) {
+        if (isActive()) {
             node.demote(endpoint);
         }
     }
@@ -129,7 +129,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     public void onConnected() {
         if (state == State.CONNECTING) {
             state = State.UPGRADING;
-            upgradeOverdue.setAfter(UPGRADE_WAIT);
+            fallbackTimer.setAfter(FALLBACK_DELAY);
         }
     }
 
@@ -138,14 +138,14 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         if (isClosed()) {
             return;
         }
-        received++;
-        endpoint.received++;
+        receivedCount++;
+        endpoint.receivedCount++;
         isLeader = message.isLeader();
         if (!isOpen()) {
             finishHandshake();
         }
         if (isTokenReplaced) {
-            node.forget(this);
+            node.detach(this);
         }
         for (var response : message.responses()) {
             var call = calls.remove(response.number());
@@ -153,7 +153,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
                 call.fail("the access token was replaced", true);
             } else if (call != null) {
                 hasResponded = true;
-                call.respond(response.status(), response.body());
+                call.complete(response.status(), response.body());
             }
         }
         node.cluster.leaderSearch.onMessage(this);
@@ -163,31 +163,31 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     }
 
     @Override
-    public void onEnd(Throwable problem) {
-        onEnd(Problems.describe(problem), problem instanceof ProtocolException);
+    public void onClosed(Throwable error) {
+        onClosed(ErrorMessages.describe(error), error instanceof ProtocolException);
     }
 
-    private void onEnd(String why, boolean isInvalid) {
-        var before = state;
-        boolean wasInUse = isInUse();
-        boolean hadWorked = !isInvalid && (hasResponded || loop.clock.now() - openedAt >= STABLE);
-        if (before == State.OPEN && wasInUse && !hadWorked) {
+    private void onClosed(String message, boolean isProtocolError) {
+        var previousState = state;
+        boolean wasActive = isActive();
+        boolean wasHealthy = !isProtocolError && (hasResponded || loop.clock.now() - openedAt >= HEALTHY_UPTIME_MIN);
+        if (previousState == State.OPEN && wasActive && !wasHealthy) {
             node.demote(endpoint);
         }
-        node.forget(this);
+        node.detach(this);
         close();
-        var unfinished = takeCalls();
-        if (before == State.OPEN) {
-            unfinished.forEach(call -> call.fail(why, hadWorked));
-        } else if (before == State.UPGRADING && wasInUse) {
-            endpoint.isPlain = true;
+        var unfinished = drainCalls();
+        if (previousState == State.OPEN) {
+            unfinished.forEach(call -> call.fail(message, wasHealthy));
+        } else if (previousState == State.UPGRADING && wasActive) {
+            endpoint.usesFallback = true;
             unfinished.forEach(node::reroute);
-        } else if (wasInUse) {
-            node.reportConnectFailure(endpoint, unfinished, why);
+        } else if (wasActive) {
+            node.reportConnectFailure(endpoint, unfinished, message);
         }
     }
 
-    private boolean isInUse() {
+    private boolean isActive() {
         return node.connection() == this;
     }
 
@@ -195,29 +195,29 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         state = State.OPEN;
         openedAt = loop.clock.now();
         idleSince = openedAt;
-        upgradeOverdue.cancel();
-        deadline.cancel();
+        fallbackTimer.cancel();
+        abortTimer.cancel();
         calls.values().forEach(this::write);
-        if (isInUse()) {
-            node.use(this);
+        if (isActive()) {
+            node.activate(this);
         }
     }
 
     /** Sends requests as plain ones while the handshake goes on. */
     private void fallBack() {
-        if (isInUse() && !isOpen()) {
-            endpoint.isPlain = true;
-            takeCalls().forEach(node::reroute);
+        if (isActive() && !isOpen()) {
+            endpoint.usesFallback = true;
+            drainCalls().forEach(node::reroute);
         }
     }
 
     /** The writer is woken after the tasks that are queued already, so that their requests share a message. */
     private void write(Call call) {
         socket.enqueue(call);
-        if (!isFlushDue) {
-            isFlushDue = true;
+        if (!isFlushScheduled) {
+            isFlushScheduled = true;
             loop.run(() -> {
-                isFlushDue = false;
+                isFlushScheduled = false;
                 socket.flush();
             });
         }
@@ -226,26 +226,26 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     private void checkIdle() {
         if (isOpen() && calls.isEmpty()) {
             idleSince = loop.clock.now();
-            if (!isInUse()) {
+            if (!isActive()) {
                 close();
             }
         }
     }
 
-    private List<Call> takeCalls() {
-        var taken = List.copyOf(calls.values());
+    private List<Call> drainCalls() {
+        var drained = List.copyOf(calls.values());
         calls.clear();
-        return taken;
+        return drained;
     }
 
     private void close() {
         if (isOpen()) {
             socket.close();
-            deadline.setAfter(CLOSE_MAX);
+            abortTimer.setAfter(CLOSE_TIMEOUT);
         } else if (!isClosed()) {
             socket.abort();
-            upgradeOverdue.cancel();
-            deadline.cancel();
+            fallbackTimer.cancel();
+            abortTimer.cancel();
         }
         state = State.CLOSED;
     }

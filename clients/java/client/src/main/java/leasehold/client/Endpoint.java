@@ -12,60 +12,60 @@ final class Endpoint {
     /** Concurrent plain requests other than long polls. */
     static final int SHORT_REQUESTS_MAX = 50;
 
-    private static final int IDLE_LINKS_MAX = 16;
-    private static final long UPGRADE_PAUSE = SECONDS.toNanos(10);
-    private static final long UPGRADE_PAUSE_AFTER_OUTAGE = SECONDS.toNanos(1);
+    private static final int IDLE_CONNECTIONS_MAX = 16;
+    private static final long UPGRADE_BACKOFF = SECONDS.toNanos(10);
+    private static final long UPGRADE_BACKOFF_AFTER_OUTAGE = SECONDS.toNanos(1);
 
-    private record Idle(Link link, long since) {}
+    private record IdleConnection(TcpConnection connection, long since) {}
 
     final InetAddress ip;
-    final Slots shortRequests;
+    final BoundedExecutor shortRequests;
     /** Whether the last upgrade failed or is overdue, so that requests do not wait for a WebSocket. */
-    boolean isPlain;
+    boolean usesFallback;
     /** Counts responses on either transport. */
-    long received;
+    long receivedCount;
 
     long demotedAt = -Hold.NEVER;
 
-    private final Deque<Idle> idle = new ArrayDeque<>();
+    private final Deque<IdleConnection> idle = new ArrayDeque<>();
     private long upgradeAttemptedAt;
-    private long upgradePause;
+    private long upgradeBackoff;
 
     Endpoint(InetAddress ip, Executor threads) {
         this.ip = ip;
-        shortRequests = new Slots(SHORT_REQUESTS_MAX, threads);
+        shortRequests = new BoundedExecutor(SHORT_REQUESTS_MAX, threads);
     }
 
     boolean mayUpgrade(long now) {
-        return !isPlain || now - upgradeAttemptedAt >= upgradePause;
+        return !usesFallback || now - upgradeAttemptedAt >= upgradeBackoff;
     }
 
     void recordUpgradeAttempt(long now) {
         upgradeAttemptedAt = now;
-        upgradePause = UPGRADE_PAUSE;
+        upgradeBackoff = UPGRADE_BACKOFF;
     }
 
     /** A plain request got no response either, so the failed upgrade was probably part of an outage. */
     void recordPlainFailure() {
-        upgradePause = UPGRADE_PAUSE_AFTER_OUTAGE;
+        upgradeBackoff = UPGRADE_BACKOFF_AFTER_OUTAGE;
     }
 
     /** Returns the most recently used idle connection, or null. */
-    synchronized Link takeIdle() {
-        closeIdle(Link.IDLE_MAX);
-        return idle.isEmpty() ? null : idle.pollLast().link();
+    synchronized TcpConnection takeIdle() {
+        closeIdle(TcpConnection.IDLE_TIMEOUT);
+        return idle.isEmpty() ? null : idle.pollLast().connection();
     }
 
     /** Returns false if enough connections are idle already. */
-    synchronized boolean keepIdle(Link link) {
-        return idle.size() < IDLE_LINKS_MAX && idle.add(new Idle(link, System.nanoTime()));
+    synchronized boolean offerIdle(TcpConnection connection) {
+        return idle.size() < IDLE_CONNECTIONS_MAX && idle.add(new IdleConnection(connection, System.nanoTime()));
     }
 
     /** Closes the connections that have been idle for this long. Returns whether any remain. */
-    synchronized boolean closeIdle(long time) {
+    synchronized boolean closeIdle(long idleTimeout) {
         long now = System.nanoTime();
-        while (!idle.isEmpty() && now - idle.peekFirst().since() >= time) {
-            idle.pollFirst().link().close();
+        while (!idle.isEmpty() && now - idle.peekFirst().since() >= idleTimeout) {
+            idle.pollFirst().connection().close();
         }
         return !idle.isEmpty();
     }

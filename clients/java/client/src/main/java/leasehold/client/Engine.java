@@ -13,26 +13,26 @@ import java.util.concurrent.Executor;
  */
 final class Engine {
     /** How long a program waits for the responses to its releases. After that they go on in the background. */
-    static final long RELEASE_MAX = SECONDS.toNanos(3);
+    static final long RELEASE_TIMEOUT = SECONDS.toNanos(3);
     /** Long polls as plain requests, each of which takes a connection and a thread. */
     static final int LONG_POLLS_MAX = 100;
 
     /** Holds that await their first response. A larger burst would delay renewals, and make its own requests late. */
-    private static final int STARTING_MAX = 1_024;
+    private static final int STARTING_HOLDS_MAX = 1_024;
 
-    private static final long TICK = SECONDS.toNanos(1);
+    private static final long TICK_INTERVAL = SECONDS.toNanos(1);
 
-    final Loop loop;
+    final EventLoop loop;
     final Clock clock;
     final Cluster cluster;
     final Executor callbacks;
     final Actors actors = new Actors();
-    final Permits starts;
-    final Permits longPolls = new Permits(() -> LONG_POLLS_MAX);
-    final PendingReleases releases = new PendingReleases();
+    final Permits startPermits;
+    final Permits longPollPermits = new Permits(() -> LONG_POLLS_MAX);
+    final PendingReleases pendingReleases = new PendingReleases();
 
-    private final Set<Keeper> holds = ConcurrentHashMap.newKeySet();
-    private final Loop.Timer ticker;
+    private final Set<HoldDriver> holds = ConcurrentHashMap.newKeySet();
+    private final EventLoop.Timer ticker;
     private final ShutdownHook releaseOnExit;
     /** A JVM delays its exit by 300 ms while a thread is reading from a socket. */
     private final ShutdownHook disconnectOnExit;
@@ -40,24 +40,25 @@ final class Engine {
     private volatile boolean isClosed;
     private volatile boolean isShuttingDown;
 
-    Engine(Settings settings, Loop loop) {
+    Engine(Settings settings, EventLoop loop) {
         this.loop = loop;
         clock = loop.clock;
-        cluster = new Cluster(settings, loop, longPolls::wakeAll);
-        callbacks = new Callbacks(loop);
-        starts = new Permits(() -> cluster.preferred().isMultiplexed() ? STARTING_MAX : Endpoint.SHORT_REQUESTS_MAX);
-        ticker = loop.timer(this::tick);
-        releaseOnExit = new ShutdownHook("leasehold-shutdown", new Shutdown(this, settings.shutdownGrace()));
+        cluster = new Cluster(settings, loop, longPollPermits::wakeAll);
+        callbacks = new CallbackExecutor(loop);
+        startPermits = new Permits(
+                () -> cluster.preferred().isMultiplexed() ? STARTING_HOLDS_MAX : Endpoint.SHORT_REQUESTS_MAX);
+        ticker = loop.newTimer(this::tick);
+        releaseOnExit = new ShutdownHook("leasehold-shutdown", new GracefulShutdown(this, settings.shutdownGrace()));
         disconnectOnExit = new ShutdownHook("leasehold-disconnect", () -> loop.run(this::disconnectIfIdle));
     }
 
-    Set<Keeper> holds() {
+    Set<HoldDriver> holds() {
         return Set.copyOf(holds);
     }
 
     /** Registers a hold and runs its first step. Returns false for an endless wait while the JVM is shutting down. */
-    boolean add(Keeper hold, boolean isEndless, Runnable start) {
-        if (isShuttingDown && isEndless) {
+    boolean add(HoldDriver hold, boolean waitsForever, Runnable start) {
+        if (isShuttingDown && waitsForever) {
             return false;
         }
         if (isClosed || isShuttingDown) {
@@ -75,7 +76,7 @@ final class Engine {
                 releaseOnExit.register();
             }
             if (!ticker.isSet()) {
-                ticker.setAfter(TICK);
+                ticker.setAfter(TICK_INTERVAL);
                 disconnectOnExit.register();
             }
         });
@@ -83,7 +84,7 @@ final class Engine {
     }
 
     /** Call it on the loop. */
-    void remove(Keeper hold) {
+    void remove(HoldDriver hold) {
         holds.remove(hold);
         if (holds.isEmpty()) {
             releaseOnExit.unregister();
@@ -99,16 +100,16 @@ final class Engine {
      */
     void shutDown() {
         isShuttingDown = true;
-        holds().stream().filter(Keeper::isWaiting).forEach(Keeper::leaveSilently);
+        holds().stream().filter(HoldDriver::isWaiting).forEach(HoldDriver::cancelSilently);
     }
 
-    /** Releases all locks, and waits up to {@link #RELEASE_MAX} for those and all background releases. */
+    /** Releases all locks, and waits up to {@link #RELEASE_TIMEOUT} for those and all background releases. */
     void close() {
         isClosed = true;
-        var left = holds();
-        left.forEach(Keeper::abandon);
-        long end = System.nanoTime() + RELEASE_MAX;
-        left.forEach(hold -> hold.awaitOver(end - System.nanoTime()));
+        var remaining = holds();
+        remaining.forEach(HoldDriver::abandon);
+        long deadline = System.nanoTime() + RELEASE_TIMEOUT;
+        remaining.forEach(hold -> hold.awaitFinished(deadline - System.nanoTime()));
         loop.run(this::disconnectIfIdle);
     }
 
@@ -120,7 +121,7 @@ final class Engine {
 
     /** Alarms stand still while the machine is suspended, so the tick also ensures that overdue timers run within a second. */
     private void tick() {
-        ticker.setAfter(TICK);
+        ticker.setAfter(TICK_INTERVAL);
         boolean hasConnections = false;
         for (var node : cluster.nodes) {
             hasConnections |= node.closeIdle();

@@ -23,8 +23,8 @@ record Frame(int opcode, byte[] payload) {
         var mask = Entropy.bytes(4);
         int start = frame.put(mask).position();
         var bytes = frame.array();
-        for (int at = 0; at < length; at++) {
-            bytes[start + at] = (byte) (payload[at] ^ mask[at & 3]);
+        for (int i = 0; i < length; i++) {
+            bytes[start + i] = (byte) (payload[i] ^ mask[i & 3]);
         }
         return bytes;
     }

@@ -32,8 +32,8 @@ final class FrameReader {
                 frame = readFrame();
             } while (frame == null);
             return frame;
-        } catch (EOFException end) {
-            throw new EOFException(Problems.CLOSED);
+        } catch (EOFException eof) {
+            throw new EOFException(ErrorMessages.CLOSED);
         }
     }
 
@@ -53,8 +53,8 @@ final class FrameReader {
             return new Frame(opcode, readPayload(length));
         }
         require((opcode == Frame.CONTINUATION) == (fragments != null), "its fragments are out of order");
-        int room = MESSAGE_BYTES_MAX - (fragments == null ? 0 : fragments.size());
-        require(length >= 0 && length <= room, "the message is too large");
+        int bytesLeft = MESSAGE_BYTES_MAX - (fragments == null ? 0 : fragments.size());
+        require(length >= 0 && length <= bytesLeft, "the message is too large");
         if (fragments == null) {
             if (isFinal) {
                 return new Frame(opcode, readPayload(length));
@@ -77,9 +77,9 @@ final class FrameReader {
         return payload;
     }
 
-    private static void require(boolean isValid, String otherwise) throws ProtocolException {
+    private static void require(boolean isValid, String message) throws ProtocolException {
         if (!isValid) {
-            throw new ProtocolException("invalid WebSocket frame: " + otherwise);
+            throw new ProtocolException("invalid WebSocket frame: " + message);
         }
     }
 }

@@ -17,18 +17,18 @@ public final class HeldLock implements AutoCloseable {
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     private final Engine engine;
-    private final Keeper keeper;
+    private final HoldDriver driver;
     private final Map<String, Long> tokens = new LinkedHashMap<>();
     private final AtomicBoolean isClosed = new AtomicBoolean();
     /** Whether the loss was thrown. */
-    private volatile boolean isReported;
+    private volatile boolean isLossReported;
 
-    HeldLock(Engine engine, Keeper keeper) {
+    HeldLock(Engine engine, HoldDriver driver) {
         this.engine = engine;
-        this.keeper = keeper;
-        var granted = keeper.status().tokens();
-        for (int at = 0; at < granted.size(); at++) {
-            tokens.put(keeper.names().get(at), Report.number(granted.get(at)));
+        this.driver = driver;
+        var granted = driver.status().tokens();
+        for (int i = 0; i < granted.size(); i++) {
+            tokens.put(driver.names().get(i), Outcomes.parseToken(granted.get(i)));
         }
     }
 
@@ -47,19 +47,19 @@ public final class HeldLock implements AutoCloseable {
 
     /** Returns whether the lock is held at this moment. It reads the clock and not the network, so call it as often as you like. */
     public boolean isHeld() {
-        return keeper.isHeld();
+        return driver.isHeld();
     }
 
     /** Throws a {@link LockLostException} unless the lock is held at this moment. Call it before each write. */
     public void check() {
-        if (!keeper.isHeld()) {
-            throw lost();
+        if (!driver.isHeld()) {
+            throw lossException();
         }
     }
 
     /** Returns for how long the lock is still held if it cannot be renewed any more. */
     public Duration remaining() {
-        return Duration.ofNanos(keeper.left());
+        return Duration.ofNanos(driver.remaining());
     }
 
     /**
@@ -67,13 +67,13 @@ public final class HeldLock implements AutoCloseable {
      * in a thread of the client, and may block.
      */
     public CompletableFuture<Loss> loss() {
-        return keeper.loss().thenApplyAsync(loss -> loss, engine.callbacks);
+        return driver.loss().thenApplyAsync(loss -> loss, engine.callbacks);
     }
 
     /** Calls this when the lock is lost, in a thread of the client. */
     public HeldLock onLoss(Consumer<Loss> action) {
-        loss().thenAccept(action).exceptionally(problem -> {
-            LOGGER.log(System.Logger.Level.ERROR, "the callback for a lost lock threw an exception", problem);
+        loss().thenAccept(action).exceptionally(error -> {
+            LOGGER.log(System.Logger.Level.ERROR, "the callback for a lost lock threw an exception", error);
             return null;
         });
         return this;
@@ -84,7 +84,7 @@ public final class HeldLock implements AutoCloseable {
      * an {@link InterruptedException}.
      */
     public HeldLock interruptOnLoss() {
-        keeper.interrupt().arm(Thread.currentThread());
+        driver.interrupter().arm(Thread.currentThread());
         return this;
     }
 
@@ -108,8 +108,8 @@ public final class HeldLock implements AutoCloseable {
      */
     public void releaseInBackground() {
         if (isClosed.compareAndSet(false, true)) {
-            keeper.interrupt().disarm();
-            keeper.releaseInBackground();
+            driver.interrupter().disarm();
+            driver.releaseInBackground();
         }
     }
 
@@ -123,14 +123,14 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /** Releases the lock after the work under it has failed. If it was lost, that is what matters. */
-    void closeAfter(Throwable problem) {
-        if (problem instanceof LockLostException || problem instanceof Error) {
-            isReported = true;
+    void closeAfterFailure(Throwable error) {
+        if (error instanceof LockLostException || error instanceof Error) {
+            isLossReported = true;
         }
         try {
             close();
         } catch (LockLostException lost) {
-            lost.initCause(problem);
+            lost.initCause(error);
             throw lost;
         }
     }
@@ -139,24 +139,24 @@ public final class HeldLock implements AutoCloseable {
         if (!isClosed.compareAndSet(false, true)) {
             return;
         }
-        keeper.interrupt().disarm();
-        keeper.release(Math.min(Clock.nanos(delay), Settings.TTL_MAX.toNanos()));
-        if (keeper.status().state() != Hold.State.LOST) {
-            keeper.awaitOver(Engine.RELEASE_MAX);
+        driver.interrupter().disarm();
+        driver.release(Math.min(Clock.clampedNanos(delay), Settings.TTL_MAX.toNanos()));
+        if (driver.status().state() != Hold.State.LOST) {
+            driver.awaitFinished(Engine.RELEASE_TIMEOUT);
         }
-        if (keeper.status().state() == Hold.State.LOST && !isReported) {
-            throw lost();
+        if (driver.status().state() == Hold.State.LOST && !isLossReported) {
+            throw lossException();
         }
     }
 
-    private LockLostException lost() {
-        isReported = true;
-        return new LockLostException(Report.loss(keeper.names(), keeper.status()));
+    private LockLostException lossException() {
+        isLossReported = true;
+        return new LockLostException(Outcomes.toLoss(driver.names(), driver.status()));
     }
 
     /** Returns the names of the locks, for messages. */
     @Override
     public String toString() {
-        return String.join(", ", keeper.names());
+        return String.join(", ", driver.names());
     }
 }

@@ -34,90 +34,91 @@ final class Hold {
      * @param waits whether it queues, or only tries
      * @param deadline when it stops waiting, or {@link #NEVER}
      */
-    record Wish(Map<String, Object> fields, long ttl, boolean waits, long deadline) {}
+    record Spec(Map<String, Object> fields, long ttl, boolean waits, long deadline) {}
 
     /**
      * A request to send now.
      *
-     * @param delay how long the node may delay the answer
-     * @param lateAt when another node is asked, too
+     * @param waitTime how long the node may delay the answer
+     * @param overdueAt when another node is asked, too
      */
-    record Request(int number, int node, String path, Map<String, Object> body, long sentAt, long delay, long lateAt) {}
+    record Request(
+            int number, int node, String path, Map<String, Object> body, long sentAt, long waitTime, long overdueAt) {}
 
     /** Far away, and yet a time can be added to it. */
     static final long NEVER = Long.MAX_VALUE / 2;
 
-    static final String HOLD = "/v1/hold";
-    static final String RELEASE = "/v1/release";
+    static final String HOLD_PATH = "/v1/hold";
+    static final String RELEASE_PATH = "/v1/release";
 
-    static final String NO_NODE = "unexpected response: is this a Leasehold node?";
+    static final String UNEXPECTED_RESPONSE = "unexpected response: is this a Leasehold node?";
     /** How long the first attempt may take, however short the wait. One node may be silent for 2.5 s of it. */
-    static final long FIRST_ATTEMPT_MAX = SECONDS.toNanos(3);
+    static final long FIRST_ATTEMPT_TIMEOUT = SECONDS.toNanos(3);
 
     /** These are the same on every node. Any other error is that of one node. */
     private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
 
-    private static final long POLL_MAX = SECONDS.toNanos(10);
-    private static final long PATIENCE_MAX = MILLISECONDS.toNanos(2_500);
-    private static final long RENEWAL_PAUSE_MAX = SECONDS.toNanos(1);
-    private static final long UNREACHABLE = SECONDS.toNanos(10);
+    private static final long POLL_INTERVAL_MAX = SECONDS.toNanos(10);
+    private static final long RESPONSE_TIMEOUT_MAX = MILLISECONDS.toNanos(2_500);
+    private static final long RENEWAL_DELAY_MAX = SECONDS.toNanos(1);
+    private static final long UNREACHABLE_TIMEOUT = SECONDS.toNanos(10);
     private static final long TTL_MIN = MILLISECONDS.toNanos(100);
-    private static final int OPEN_MAX = 4;
+    private static final int IN_FLIGHT_MAX = 4;
 
     /** How informative a failure is: no connection, no answer, or an error that a node returned. */
-    private enum Weight {
-        CUT,
-        SILENT,
-        REPORTED
+    private enum FailureKind {
+        CONNECTION,
+        TIMEOUT,
+        ERROR_RESPONSE
     }
 
-    private final Wish wish;
-    private final Route route;
-    private final long patience;
+    private final Spec spec;
+    private final NodeRotation rotation;
+    private final long responseTimeout;
     private final long createdAt;
 
     private State state = State.WAITING;
     private String reason = "";
-    private Map<?, ?> answer = Map.of();
+    private Map<?, ?> lastResponse = Map.of();
     private List<String> tokens = List.of();
-    private long until = -NEVER;
+    private long localDeadline = -NEVER;
     private int failedNode;
     private String failure = "";
-    private Weight failureWeight = Weight.CUT;
+    private FailureKind failureKind = FailureKind.CONNECTION;
 
     /** The requests whose answers still count, by number. */
-    private final TreeMap<Integer, Request> open = new TreeMap<>();
+    private final TreeMap<Integer, Request> inFlight = new TreeMap<>();
     /** The newest one, until it is answered or late. */
-    private Request awaited;
+    private Request current;
     /** The last one, if it was answered. The next one follows from it. */
-    private Request last;
+    private Request lastCompleted;
 
     private long sendAt;
-    private int requests;
-    private int holdRequests;
+    private int requestCount;
+    private int holdRequestCount;
     /** When a request was last repeated because its connection was closed, and whether a node has responded since. */
     private long reconnectedAt = -NEVER;
 
     private boolean isReconnecting;
     /** From then on the cluster holds nothing for this id, whatever it has granted. */
-    private long endedAt;
+    private long releaseDeadline;
     /** What is left to do: to take and keep the locks, to release them, or to let them expire after this time. */
-    private boolean isEnding;
+    private boolean isReleasing;
 
-    private long expireAfter;
-    private boolean isOver;
-    private boolean isConfirmed;
-    private boolean mayBegin = true;
+    private long expireAt;
+    private boolean isFinished;
+    private boolean isReleaseConfirmed;
+    private boolean mayStart = true;
     private boolean isAwaitingRelease;
-    private boolean mayLinger = true;
+    private boolean mayLongPoll = true;
 
-    Hold(Wish wish, int nodes, long now) {
-        this.wish = wish;
-        route = new Route(nodes);
-        patience = Math.min(wish.ttl() / 12, PATIENCE_MAX);
+    Hold(Spec spec, int nodeCount, long now) {
+        this.spec = spec;
+        rotation = new NodeRotation(nodeCount);
+        responseTimeout = Math.min(spec.ttl() / 12, RESPONSE_TIMEOUT_MAX);
         sendAt = now;
         createdAt = now;
-        endedAt = now;
+        releaseDeadline = now;
     }
 
     State state() {
@@ -130,8 +131,8 @@ final class Hold {
     }
 
     /** What a node last returned about it. */
-    Map<?, ?> answer() {
-        return answer;
+    Map<?, ?> lastResponse() {
+        return lastResponse;
     }
 
     /** The fencing tokens in the order of the request. Empty until the locks are held. */
@@ -139,8 +140,8 @@ final class Hold {
         return tokens;
     }
 
-    long until() {
-        return until;
+    long localDeadline() {
+        return localDeadline;
     }
 
     /** The node with the most informative failure since a node last answered. */
@@ -155,46 +156,46 @@ final class Hold {
 
     /** The node for the next request. */
     int node() {
-        return route.node();
+        return rotation.node();
     }
 
     /** Whether that node responded to the last request. */
-    boolean isNodeProven() {
-        return route.isProven();
+    boolean isNodeResponsive() {
+        return rotation.isResponsive();
     }
 
     boolean hasSent() {
-        return requests > 0;
+        return requestCount > 0;
     }
 
     /** Whether the response to any request would still count. */
-    boolean hasOpenRequests() {
-        return !open.isEmpty();
+    boolean hasRequestsInFlight() {
+        return !inFlight.isEmpty();
     }
 
-    /** Returns the request that {@link #next} is about to treat as late, or null. */
-    Request overdue(long now) {
-        return awaited != null && now >= awaited.lateAt() ? awaited : null;
+    /** Returns the request that {@link #nextRequest} is about to treat as late, or null. */
+    Request overdueRequest(long now) {
+        return current != null && now >= current.overdueAt() ? current : null;
     }
 
     /** Whether nothing is left to do. */
-    boolean isOver() {
-        return isOver;
+    boolean isFinished() {
+        return isFinished;
     }
 
     /** Whether the cluster holds nothing for this id any more, as a node has confirmed. */
-    boolean isConfirmed() {
-        return isConfirmed;
+    boolean isReleaseConfirmed() {
+        return isReleaseConfirmed;
     }
 
     /** Whether the answer to this request would still count. */
-    boolean counts(Request request) {
-        return open.get(request.number()) == request;
+    boolean isInFlight(Request request) {
+        return inFlight.get(request.number()) == request;
     }
 
     /** Whether the first request may be sent. Too many at once would be late. */
-    void setMayBegin(boolean mayBegin) {
-        this.mayBegin = mayBegin;
+    void setMayStart(boolean mayStart) {
+        this.mayStart = mayStart;
     }
 
     /** Whether the first request must follow an unconfirmed release. That time counts as time without a response. */
@@ -203,49 +204,49 @@ final class Hold {
     }
 
     /** Whether a node may delay an answer until there is news. That takes a connection. */
-    void setMayLinger(boolean mayLinger) {
-        this.mayLinger = mayLinger;
+    void setMayLongPoll(boolean mayLongPoll) {
+        this.mayLongPoll = mayLongPoll;
     }
 
     /** Returns what to send now, or null. Ask until there is nothing more. */
-    Request next(long now) {
-        if (overdue(now) != null) {
-            note(awaited, "request timed out", Weight.SILENT);
-            askAnother(awaited, now);
+    Request nextRequest(long now) {
+        if (overdueRequest(now) != null) {
+            recordFailure(current, "request timed out", FailureKind.TIMEOUT);
+            failOver(current, now);
         }
-        look(now);
-        return isOver || awaited != null || now < dueAt() ? null : send(now);
+        checkDeadlines(now);
+        return isFinished || current != null || now < dueAt() ? null : send(now);
     }
 
-    /** When {@link #next} has something to do, if nothing comes back before. */
+    /** When {@link #nextRequest} has something to do, if nothing comes back before. */
     long wakeAt() {
-        long soonest = awaited != null ? awaited.lateAt() : dueAt();
+        long earliest = current != null ? current.overdueAt() : dueAt();
         return switch (state) {
-            case HELD -> Math.min(soonest, until);
-            case WAITING -> Math.min(soonest, Math.min(deadline(), failingSince() + UNREACHABLE));
-            default -> Math.min(soonest, endedAt);
+            case HELD -> Math.min(earliest, localDeadline);
+            case WAITING -> Math.min(earliest, Math.min(waitDeadline(), failingSince() + UNREACHABLE_TIMEOUT));
+            default -> Math.min(earliest, releaseDeadline);
         };
     }
 
     /** Ends what has run out of time. */
-    void look(long now) {
+    void checkDeadlines(long now) {
         switch (state) {
             case HELD -> {
-                if (now >= until) {
+                if (now >= localDeadline) {
                     end(State.LOST, "expired", now);
                 }
             }
             case WAITING -> {
                 // An answer that is on its way is no failure.
-                boolean isReachable = route.isProven() || failingSince() == NEVER;
-                if (now >= deadline() && isReachable) {
+                boolean isReachable = rotation.isResponsive() || failingSince() == NEVER;
+                if (now >= waitDeadline() && isReachable) {
                     end(State.REFUSED, "timeout", now);
-                } else if (now >= Math.min(deadline(), failingSince() + UNREACHABLE)) {
+                } else if (now >= Math.min(waitDeadline(), failingSince() + UNREACHABLE_TIMEOUT)) {
                     end(State.FAILED, "unreachable", now);
                 }
             }
             default -> {
-                if (now >= endedAt) {
+                if (now >= releaseDeadline) {
                     finish(false);
                 }
             }
@@ -261,7 +262,7 @@ final class Hold {
 
     /** The user releases the locks, or no longer waits for them. */
     void release(long now) {
-        look(now);
+        checkDeadlines(now);
         if (state == State.WAITING || state == State.HELD) {
             end(State.RELEASED, "released", now);
         }
@@ -269,171 +270,179 @@ final class Hold {
 
     /** The user no longer needs the locks, but nobody else gets them for this long, even if this program ends. */
     void releaseAfter(long delay, long now) {
-        look(now);
+        checkDeadlines(now);
         if (state == State.HELD) {
-            expireAfter = now + delay;
+            expireAt = now + delay;
             end(State.RELEASED, "released", now);
         }
     }
 
     /** Handles a response, whose body is its JSON or null. Returns false if a working node would not have sent it. */
-    boolean answered(Request request, int status, Object body, long now) {
-        if (!counts(request)) {
+    boolean onResponse(Request request, int status, Object body, long now) {
+        if (!isInFlight(request)) {
             return true;
         }
-        var said = body instanceof Map<?, ?> object ? object : Map.of();
-        String problem;
+        var response = body instanceof Map<?, ?> object ? object : Map.of();
+        String error;
         if (status == 200) {
-            problem = take(request, said, now);
+            error = handleSuccess(request, response, now);
         } else if (FINAL_STATUSES.contains(status)
-                && said.get("reason") instanceof String error
-                && request == awaited
+                && response.get("reason") instanceof String errorReason
+                && request == current
                 && state != State.HELD) {
-            if (isEnding) {
+            if (isReleasing) {
                 finish(false);
             } else {
-                end(State.FAILED, error, said, holdRequests > 1, now);
+                end(State.FAILED, errorReason, response, holdRequestCount > 1, now);
             }
             return true;
         } else {
-            problem = said.get("message") instanceof String message
+            error = response.get("message") instanceof String message
                     ? message
-                    : status == 404 ? "unknown call: this is an older node, or not a Leasehold node" : NO_NODE;
+                    : status == 404
+                            ? "unknown call: this is an older node, or not a Leasehold node"
+                            : UNEXPECTED_RESPONSE;
         }
-        if (!problem.isEmpty()) {
-            failed(request, problem + " (HTTP " + status + ")", Weight.REPORTED, now);
+        if (!error.isEmpty()) {
+            onFailure(request, error + " (HTTP " + status + ")", FailureKind.ERROR_RESPONSE, now);
         }
-        return problem.isEmpty() || FINAL_STATUSES.contains(status) && said.get("reason") instanceof String;
+        return error.isEmpty() || FINAL_STATUSES.contains(status) && response.get("reason") instanceof String;
     }
 
     /** A request got no answer, and will get none. */
-    void failed(Request request, String why, long now) {
-        failed(request, why, Weight.CUT, now);
+    void onFailure(Request request, String message, long now) {
+        onFailure(request, message, FailureKind.CONNECTION, now);
     }
 
     /**
      * A connection that had worked was closed. The request is repeated on the same node without a back-off, unless that was just
      * tried in vain.
      */
-    void disconnected(Request request, String why, long now) {
-        if (request != awaited || isReconnecting) {
-            failed(request, why, now);
+    void onDisconnect(Request request, String message, long now) {
+        if (request != current || isReconnecting) {
+            onFailure(request, message, now);
             return;
         }
-        open.remove(request.number());
-        awaited = null;
-        last = null;
-        route.reconnect();
+        inFlight.remove(request.number());
+        current = null;
+        lastCompleted = null;
+        rotation.recordDisconnect();
         isReconnecting = true;
-        sendAt = Math.max(now, reconnectedAt + Route.PAUSE_MIN);
+        sendAt = Math.max(now, reconnectedAt + NodeRotation.BACKOFF_MIN);
         reconnectedAt = sendAt;
     }
 
-    private void failed(Request request, String why, Weight weight, long now) {
-        if (open.remove(request.number(), request)) {
-            note(request, why, weight);
-            if (request == awaited) {
-                askAnother(request, now);
+    private void onFailure(Request request, String message, FailureKind kind, long now) {
+        if (inFlight.remove(request.number(), request)) {
+            recordFailure(request, message, kind);
+            if (request == current) {
+                failOver(request, now);
             }
         }
     }
 
     /** The wait limit applies to queueing. The first attempt lasts until a node responds or all of them have failed. */
-    private long deadline() {
-        boolean isFirstAttempt = answer.isEmpty() && (hasOpenRequests() || !route.hasFailedEverywhere());
-        return isFirstAttempt ? Math.max(wish.deadline(), createdAt + FIRST_ATTEMPT_MAX) : wish.deadline();
+    private long waitDeadline() {
+        boolean isFirstAttempt = lastResponse.isEmpty() && (hasRequestsInFlight() || !rotation.hasEveryNodeFailed());
+        return isFirstAttempt ? Math.max(spec.deadline(), createdAt + FIRST_ATTEMPT_TIMEOUT) : spec.deadline();
     }
 
     private long failingSince() {
-        return isAwaitingRelease ? createdAt : route.failingSince();
+        return isAwaitingRelease ? createdAt : rotation.failingSince();
     }
 
     /** When the next request is to be sent. */
     private long dueAt() {
-        if (last == null) {
-            return mayBegin && !isAwaitingRelease ? sendAt : NEVER;
+        if (lastCompleted == null) {
+            return mayStart && !isAwaitingRelease ? sendAt : NEVER;
         }
-        if (!mayLinger) {
-            return last.sentAt() + poll();
+        if (!mayLongPoll) {
+            return lastCompleted.sentAt() + pollInterval();
         }
         if (state == State.HELD) {
-            return last.sentAt() + Math.min(wish.ttl() / 12, RENEWAL_PAUSE_MAX);
+            return lastCompleted.sentAt() + Math.min(spec.ttl() / 12, RENEWAL_DELAY_MAX);
         }
-        return last.sentAt() + (last.delay() > 0 ? Route.PAUSE_MIN : 0);
+        return lastCompleted.sentAt() + (lastCompleted.waitTime() > 0 ? NodeRotation.BACKOFF_MIN : 0);
     }
 
-    private long poll() {
-        return Math.min(wish.ttl() / 6, POLL_MAX);
+    private long pollInterval() {
+        return Math.min(spec.ttl() / 6, POLL_INTERVAL_MAX);
     }
 
     private Request send(long now) {
-        requests++;
-        boolean isRelease = isEnding && expireAfter == 0;
+        requestCount++;
+        boolean isRelease = isReleasing && expireAt == 0;
         var body = new LinkedHashMap<String, Object>();
         long wait = 0;
         if (isRelease) {
-            body.put("id", wish.fields().get("id"));
+            body.put("id", spec.fields().get("id"));
         } else {
-            holdRequests++;
-            body.putAll(wish.fields());
-            body.put("ttl_ms", NANOSECONDS.toMillis(isEnding ? Math.max(expireAfter - now, TTL_MIN) : wish.ttl()));
-            body.put("send", holdRequests);
+            holdRequestCount++;
+            body.putAll(spec.fields());
+            body.put("ttl_ms", NANOSECONDS.toMillis(isReleasing ? Math.max(expireAt - now, TTL_MIN) : spec.ttl()));
+            body.put("send", holdRequestCount);
             if (!tokens.isEmpty()) {
                 body.put("token", tokens.get(0));
             }
-            if (wish.waits() || !tokens.isEmpty()) {
-                wait = route.isProven() && mayLinger && !isEnding ? poll() : 0;
+            if (spec.waits() || !tokens.isEmpty()) {
+                wait = rotation.isResponsive() && mayLongPoll && !isReleasing ? pollInterval() : 0;
                 body.put("wait_ms", NANOSECONDS.toMillis(wait));
             }
-            if (!isEnding) {
-                endedAt = now + wish.ttl();
+            if (!isReleasing) {
+                releaseDeadline = now + spec.ttl();
             }
         }
-        awaited =
-                new Request(requests, route.node(), isRelease ? RELEASE : HOLD, body, now, wait, now + wait + patience);
-        open.put(requests, awaited);
-        if (open.size() > (mayLinger ? OPEN_MAX : 1)) {
-            open.pollFirstEntry();
+        current = new Request(
+                requestCount,
+                rotation.node(),
+                isRelease ? RELEASE_PATH : HOLD_PATH,
+                body,
+                now,
+                wait,
+                now + wait + responseTimeout);
+        inFlight.put(requestCount, current);
+        if (inFlight.size() > (mayLongPoll ? IN_FLIGHT_MAX : 1)) {
+            inFlight.pollFirstEntry();
         }
-        return awaited;
+        return current;
     }
 
     /** Does what an answer says. Returns what is wrong with it, or an empty text. */
-    private String take(Request request, Map<?, ?> said, long now) {
-        if (isEnding) {
-            return takeEnd(said);
+    private String handleSuccess(Request request, Map<?, ?> response, long now) {
+        if (isReleasing) {
+            return handleReleaseResponse(response);
         }
-        switch (String.valueOf(said.get("state"))) {
+        switch (String.valueOf(response.get("state"))) {
             case "held":
-                return grant(request, said, now);
+                return handleGrant(request, response, now);
             case "waiting":
                 if (state == State.WAITING) {
-                    answer = said;
+                    lastResponse = response;
                 }
-                hear(request);
+                recordResponse(request);
                 return "";
             case "lost":
-                end(State.LOST, text(said.get("reason"), "unknown"), said, false, now);
+                end(State.LOST, stringOr(response.get("reason"), "unknown"), response, false, now);
                 return "";
             case "refused":
                 if (state != State.WAITING) {
-                    return NO_NODE;
+                    return UNEXPECTED_RESPONSE;
                 }
-                end(State.REFUSED, text(said.get("reason"), "held"), said, holdRequests > 1, now);
+                end(State.REFUSED, stringOr(response.get("reason"), "held"), response, holdRequestCount > 1, now);
                 return "";
             default:
-                return NO_NODE;
+                return UNEXPECTED_RESPONSE;
         }
     }
 
-    private String grant(Request request, Map<?, ?> said, long now) {
-        var granted = tokensOf(said.get("locks"));
-        if (!(said.get("ttl_ms") instanceof Number ttl) || ttl.longValue() <= 0 || granted.isEmpty()) {
-            return NO_NODE;
+    private String handleGrant(Request request, Map<?, ?> response, long now) {
+        var granted = parseTokens(response.get("locks"));
+        if (!(response.get("ttl_ms") instanceof Number ttl) || ttl.longValue() <= 0 || granted.isEmpty()) {
+            return UNEXPECTED_RESPONSE;
         }
         // Never longer than was asked for: the end of a release counts on that.
-        long end = request.sentAt() + Math.min(MILLISECONDS.toNanos(ttl.longValue()), wish.ttl());
-        if (state == State.WAITING && end <= now) {
+        long leaseEnd = request.sentAt() + Math.min(MILLISECONDS.toNanos(ttl.longValue()), spec.ttl());
+        if (state == State.WAITING && leaseEnd <= now) {
             return "the response arrived after the lease had expired";
         }
         if (state == State.HELD && !granted.equals(tokens)) { // They were taken anew, so they are other locks.
@@ -442,87 +451,90 @@ final class Hold {
         }
         state = State.HELD;
         tokens = granted;
-        until = Math.max(until, end);
-        hear(request);
+        localDeadline = Math.max(localDeadline, leaseEnd);
+        recordResponse(request);
         return "";
     }
 
-    private String takeEnd(Map<?, ?> said) {
-        if (expireAfter == 0 && !(said.get("released") instanceof Boolean)) {
-            return NO_NODE;
+    private String handleReleaseResponse(Map<?, ?> response) {
+        if (expireAt == 0 && !(response.get("released") instanceof Boolean)) {
+            return UNEXPECTED_RESPONSE;
         }
-        if (expireAfter != 0 && !Set.of("held", "lost").contains(text(said.get("state"), ""))) {
-            return NO_NODE;
+        if (expireAt != 0 && !Set.of("held", "lost").contains(stringOr(response.get("state"), ""))) {
+            return UNEXPECTED_RESPONSE;
         }
         boolean wasLost =
-                expireAfter == 0 ? Boolean.FALSE.equals(said.get("released")) : "lost".equals(said.get("state"));
-        if (state == State.RELEASED && !tokens.isEmpty() && wasLost && said.get("reason") instanceof String why) {
+                expireAt == 0 ? Boolean.FALSE.equals(response.get("released")) : "lost".equals(response.get("state"));
+        if (state == State.RELEASED
+                && !tokens.isEmpty()
+                && wasLost
+                && response.get("reason") instanceof String lossReason) {
             state = State.LOST;
-            reason = why;
-            answer = said;
+            reason = lossReason;
+            lastResponse = response;
         }
-        finish(expireAfter == 0);
+        finish(expireAt == 0);
         return "";
     }
 
     /** A node has answered. Answers to earlier requests are no news any more. */
-    private void hear(Request request) {
-        while (!open.isEmpty() && open.firstKey() <= request.number()) {
-            open.pollFirstEntry();
+    private void recordResponse(Request request) {
+        while (!inFlight.isEmpty() && inFlight.firstKey() <= request.number()) {
+            inFlight.pollFirstEntry();
         }
         isReconnecting = false;
-        route.answered(request.node());
+        rotation.recordResponse(request.node());
         failure = "";
-        failureWeight = Weight.CUT;
-        if (request == awaited) {
-            awaited = null;
-            last = request;
+        failureKind = FailureKind.CONNECTION;
+        if (request == current) {
+            current = null;
+            lastCompleted = request;
         }
     }
 
-    private void note(Request request, String why, Weight weight) {
-        if (!isEnding && weight.compareTo(failureWeight) >= 0) {
+    private void recordFailure(Request request, String message, FailureKind kind) {
+        if (!isReleasing && kind.compareTo(failureKind) >= 0) {
             failedNode = request.node();
-            failure = why;
-            failureWeight = weight;
+            failure = message;
+            failureKind = kind;
         }
     }
 
-    private void askAnother(Request request, long now) {
-        awaited = null;
-        last = null;
-        sendAt = now + route.failed(request.node(), now, patience);
+    private void failOver(Request request, long now) {
+        current = null;
+        lastCompleted = null;
+        sendAt = now + rotation.recordFailure(request.node(), now, responseTimeout);
     }
 
-    private void end(State as, String why, long now) {
-        end(as, why, answer, true, now);
+    private void end(State newState, String newReason, long now) {
+        end(newState, newReason, lastResponse, true, now);
     }
 
-    private void end(State as, String why, Map<?, ?> said, boolean isToldToCluster, long now) {
-        state = as;
-        reason = why;
-        answer = said;
-        open.clear();
-        awaited = null;
-        last = null;
-        isEnding = true;
+    private void end(State newState, String newReason, Map<?, ?> response, boolean needsRelease, long now) {
+        state = newState;
+        reason = newReason;
+        lastResponse = response;
+        inFlight.clear();
+        current = null;
+        lastCompleted = null;
+        isReleasing = true;
         isReconnecting = false;
-        route.restart();
+        rotation.resetBackoff();
         sendAt = now;
-        if (!isToldToCluster || holdRequests == 0) {
+        if (!needsRelease || holdRequestCount == 0) {
             finish(true);
         }
     }
 
     private void finish(boolean confirmed) {
-        isOver = true;
-        isConfirmed |= confirmed;
-        open.clear();
-        awaited = null;
+        isFinished = true;
+        isReleaseConfirmed |= confirmed;
+        inFlight.clear();
+        current = null;
     }
 
     /** Returns the tokens of an answer in the order of the request, or none if one is missing. */
-    private static List<String> tokensOf(Object locks) {
+    private static List<String> parseTokens(Object locks) {
         if (!(locks instanceof List<?> list)) {
             return List.of();
         }
@@ -537,15 +549,15 @@ final class Hold {
     }
 
     private static boolean isToken(String text) {
-        for (int at = 0; at < text.length(); at++) {
-            if (text.charAt(at) < '0' || text.charAt(at) > '9') {
+        for (int i = 0; i < text.length(); i++) {
+            if (text.charAt(i) < '0' || text.charAt(i) > '9') {
                 return false;
             }
         }
         return !text.isEmpty() && text.length() <= 19;
     }
 
-    private static String text(Object value, String otherwise) {
-        return value instanceof String text ? text : otherwise;
+    private static String stringOr(Object value, String defaultValue) {
+        return value instanceof String text ? text : defaultValue;
     }
 }

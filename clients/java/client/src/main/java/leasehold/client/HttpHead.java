@@ -19,14 +19,14 @@ import java.util.regex.Pattern;
  * @param fields by lower-case name. The values of a repeated field are joined with commas
  */
 record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
-    private static final int BODY_MAX = 1 << 20;
-    private static final int LINE_MAX = 16_384;
+    private static final int BODY_BYTES_MAX = 1 << 20;
+    private static final int LINE_BYTES_MAX = 16_384;
     private static final int FIELD_LINES_MAX = 256;
     private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.\\d \\d{3}( .*)?", Pattern.DOTALL);
     private static final String NOT_HTTP = "the response is not HTTP/1.1";
 
     /** Returns the head of a request, with these additional header lines. */
-    static byte[] request(String method, NodeAddress address, String path, String secret, String lines) {
+    static byte[] encodeRequest(String method, NodeAddress address, String path, String secret, String lines) {
         var authorization = secret.isEmpty() ? "" : "Authorization: Bearer " + secret + "\r\n";
         return (method + " " + address.prefix() + path + " HTTP/1.1\r\nHost: " + address.authority()
                         + "\r\nUser-Agent: leasehold-client-java\r\n" + authorization + lines + "\r\n\r\n")
@@ -56,14 +56,15 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
     }
 
     /** Returns whether a comma-separated field contains this item. */
-    boolean lists(String name, String item) {
-        return Arrays.stream(field(name).split(",")).anyMatch(one -> one.strip().equalsIgnoreCase(item));
+    boolean fieldContains(String name, String item) {
+        return Arrays.stream(field(name).split(","))
+                .anyMatch(value -> value.strip().equalsIgnoreCase(item));
     }
 
     /** Returns whether the connection can carry another request after the body. */
     boolean isReusable() {
         boolean isDelimited = hasNoBody() || isChunked() || fields.containsKey("content-length");
-        return isHttp11 && isDelimited && status != 101 && !lists("connection", "close");
+        return isHttp11 && isDelimited && status != 101 && !fieldContains("connection", "close");
     }
 
     String readBody(InputStream in) throws IOException {
@@ -75,7 +76,7 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
         }
         var length = fields.get("content-length");
         return new String(
-                length == null ? in.readNBytes(BODY_MAX) : readBytes(in, parseSize(length.split(",", 2)[0], 10)),
+                length == null ? in.readNBytes(BODY_BYTES_MAX) : readBytes(in, parseSize(length.split(",", 2)[0], 10)),
                 UTF_8);
     }
 
@@ -84,7 +85,7 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
     }
 
     private boolean isChunked() {
-        return lists("transfer-encoding", "chunked");
+        return fieldContains("transfer-encoding", "chunked");
     }
 
     private static Map<String, String> readFields(InputStream in) throws IOException {
@@ -101,7 +102,7 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
                 name = line.substring(0, Math.max(colon, 0)).strip().toLowerCase(Locale.ROOT);
             }
             var separator = isFolded ? " " : ",";
-            fields.merge(name, line.substring(colon + 1).strip(), (old, more) -> (old + separator + more).strip());
+            fields.merge(name, line.substring(colon + 1).strip(), (old, added) -> (old + separator + added).strip());
         }
         throw new IOException("the response has too many header fields");
     }
@@ -114,7 +115,7 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
                 readFields(in); // trailers
                 return body.toString(UTF_8);
             }
-            if (body.size() + size > BODY_MAX) {
+            if (body.size() + size > BODY_BYTES_MAX) {
                 throw new IOException("the response is too large");
             }
             body.write(readBytes(in, size));
@@ -125,7 +126,7 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
     private static int parseSize(String text, int radix) throws IOException {
         try {
             int size = Integer.parseInt(text.strip(), radix);
-            if (size >= 0 && size <= BODY_MAX) {
+            if (size >= 0 && size <= BODY_BYTES_MAX) {
                 return size;
             }
         } catch (NumberFormatException notNumeric) {
@@ -137,7 +138,7 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
     private static byte[] readBytes(InputStream in, int length) throws IOException {
         var bytes = in.readNBytes(length);
         if (bytes.length < length) {
-            throw new EOFException(Problems.CLOSED);
+            throw new EOFException(ErrorMessages.CLOSED);
         }
         return bytes;
     }
@@ -146,9 +147,9 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
         var line = new StringBuilder();
         for (int next = in.read(); next != '\n'; next = in.read()) {
             if (next < 0) {
-                throw new EOFException(Problems.CLOSED);
+                throw new EOFException(ErrorMessages.CLOSED);
             }
-            if (line.length() == LINE_MAX) {
+            if (line.length() == LINE_BYTES_MAX) {
                 throw new IOException(NOT_HTTP);
             }
             line.append((char) next);

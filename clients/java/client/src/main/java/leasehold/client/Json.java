@@ -13,7 +13,7 @@ final class Json {
     private static final int DEPTH_MAX = 64;
 
     private final String text;
-    private int at;
+    private int position;
 
     private Json(String text) {
         this.text = text;
@@ -22,9 +22,9 @@ final class Json {
     /** Throws an {@link IllegalArgumentException} if the text is not JSON. */
     static Object read(String text) {
         var reader = new Json(text);
-        var value = reader.value(0);
-        reader.skipBlanks();
-        if (reader.at < text.length()) {
+        var value = reader.readValue(0);
+        reader.skipWhitespace();
+        if (reader.position < text.length()) {
             throw reader.unexpected();
         }
         return value;
@@ -45,88 +45,88 @@ final class Json {
         return text.toString();
     }
 
-    private Object value(int depth) {
+    private Object readValue(int depth) {
         if (depth > DEPTH_MAX) {
             throw unexpected();
         }
-        skipBlanks();
+        skipWhitespace();
         switch (peek()) {
             case '{':
-                return object(depth);
+                return readObject(depth);
             case '[':
-                return array(depth);
+                return readArray(depth);
             case '"':
-                return string();
+                return readString();
             case 't':
-                return word("true", true);
+                return readKeyword("true", true);
             case 'f':
-                return word("false", false);
+                return readKeyword("false", false);
             case 'n':
-                return word("null", null);
+                return readKeyword("null", null);
             default:
-                return number();
+                return readNumber();
         }
     }
 
-    private Map<String, Object> object(int depth) {
+    private Map<String, Object> readObject(int depth) {
         var object = new LinkedHashMap<String, Object>();
-        at++;
-        skipBlanks();
-        if (!takes('}')) {
+        position++;
+        skipWhitespace();
+        if (!consume('}')) {
             do {
-                skipBlanks();
+                skipWhitespace();
                 if (peek() != '"') {
                     throw unexpected();
                 }
-                var name = string();
-                skipBlanks();
+                var name = readString();
+                skipWhitespace();
                 expect(':');
-                object.put(name, value(depth + 1));
-                skipBlanks();
-            } while (takes(','));
+                object.put(name, readValue(depth + 1));
+                skipWhitespace();
+            } while (consume(','));
             expect('}');
         }
         return object;
     }
 
-    private List<Object> array(int depth) {
+    private List<Object> readArray(int depth) {
         var array = new ArrayList<>();
-        at++;
-        skipBlanks();
-        if (!takes(']')) {
+        position++;
+        skipWhitespace();
+        if (!consume(']')) {
             do {
-                array.add(value(depth + 1));
-                skipBlanks();
-            } while (takes(','));
+                array.add(readValue(depth + 1));
+                skipWhitespace();
+            } while (consume(','));
             expect(']');
         }
         return array;
     }
 
-    private String string() {
-        int start = ++at;
-        while (isLiteral(peek())) {
-            at++;
+    private String readString() {
+        int start = ++position;
+        while (needsNoEscape(peek())) {
+            position++;
         }
-        if (takes('"')) {
-            return text.substring(start, at - 1);
+        if (consume('"')) {
+            return text.substring(start, position - 1);
         }
-        var string = new StringBuilder().append(text, start, at);
-        while (!takes('"')) {
+        var string = new StringBuilder().append(text, start, position);
+        while (!consume('"')) {
             char next = peek();
-            at++;
+            position++;
             if (next < ' ') {
-                at--;
+                position--;
                 throw unexpected();
             }
-            string.append(next == '\\' ? escaped() : next);
+            string.append(next == '\\' ? readEscape() : next);
         }
         return string.toString();
     }
 
-    private char escaped() {
+    private char readEscape() {
         char escape = peek();
-        at++;
+        position++;
         switch (escape) {
             case '"', '\\', '/':
                 return escape;
@@ -142,7 +142,7 @@ final class Json {
                 return '\t';
             case 'u':
                 int code = 0;
-                for (int digit = 0; digit < 4; digit++, at++) {
+                for (int digit = 0; digit < 4; digit++, position++) {
                     int value = Character.digit(peek(), 16);
                     if (value < 0) {
                         throw unexpected();
@@ -151,69 +151,71 @@ final class Json {
                 }
                 return (char) code;
             default:
-                at--;
+                position--;
                 throw unexpected();
         }
     }
 
-    private Object number() {
-        int start = at;
-        takes('-');
-        int digitsStart = at;
+    private Object readNumber() {
+        int start = position;
+        consume('-');
+        int digitsStart = position;
         while (peek() >= '0' && peek() <= '9') {
-            at++;
+            position++;
         }
-        int digitsEnd = at;
+        int digitsEnd = position;
         while ("+-.0123456789eE".indexOf(peek()) >= 0) {
-            at++;
+            position++;
         }
         try {
-            if (at == digitsEnd && at - digitsStart <= 18) {
-                return Long.parseLong(text, start, at, 10);
+            if (position == digitsEnd && position - digitsStart <= 18) {
+                return Long.parseLong(text, start, position, 10);
             }
-            return Double.valueOf(text.substring(start, at));
+            return Double.valueOf(text.substring(start, position));
         } catch (NumberFormatException notNumeric) {
-            at = start;
+            position = start;
             throw unexpected();
         }
     }
 
-    private Object word(String word, Object value) {
-        if (!text.startsWith(word, at)) {
+    private Object readKeyword(String keyword, Object value) {
+        if (!text.startsWith(keyword, position)) {
             throw unexpected();
         }
-        at += word.length();
+        position += keyword.length();
         return value;
     }
 
-    private void skipBlanks() {
+    private void skipWhitespace() {
         while (peek() <= ' ' && " \t\r\n".indexOf(peek()) >= 0) {
-            at++;
+            position++;
         }
     }
 
     /** Returns the next character, or 0 at the end of the text. */
     private char peek() {
-        return at < text.length() ? text.charAt(at) : 0;
+        return position < text.length() ? text.charAt(position) : 0;
     }
 
-    private boolean takes(char expected) {
+    private boolean consume(char expected) {
         if (peek() != expected) {
             return false;
         }
-        at++;
+        position++;
         return true;
     }
 
     private void expect(char expected) {
-        if (!takes(expected)) {
+        if (!consume(expected)) {
             throw unexpected();
         }
     }
 
     private IllegalArgumentException unexpected() {
         return new IllegalArgumentException(
-                at < text.length() ? "unexpected '" + text.charAt(at) + "' at " + at : "unexpected end of input");
+                position < text.length()
+                        ? "unexpected '" + text.charAt(position) + "' at " + position
+                        : "unexpected end of input");
     }
 
     private static void write(Object value, StringBuilder text) {
@@ -245,19 +247,19 @@ final class Json {
     private static void quote(String string, StringBuilder text) {
         text.append('"');
         int copied = 0;
-        for (int at = 0; at < string.length(); at++) {
-            char next = string.charAt(at);
-            if (!isLiteral(next)) {
-                text.append(string, copied, at);
+        for (int i = 0; i < string.length(); i++) {
+            char next = string.charAt(i);
+            if (!needsNoEscape(next)) {
+                text.append(string, copied, i);
                 text.append(next == '"' || next == '\\' ? "\\" + next : String.format("\\u%04x", (int) next));
-                copied = at + 1;
+                copied = i + 1;
             }
         }
         text.append(string.substring(copied)).append('"');
     }
 
     /** Returns whether a character stands for itself in a string. Surrogates are escaped, because a lone one has no UTF-8 form. */
-    private static boolean isLiteral(char character) {
+    private static boolean needsNoEscape(char character) {
         return character >= ' ' && character != '"' && character != '\\' && !Character.isSurrogate(character);
     }
 }

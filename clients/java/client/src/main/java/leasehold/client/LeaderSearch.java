@@ -8,17 +8,17 @@ import java.util.Map;
 
 /** Connects to all other addresses while the preferred node is a follower, and switches to the leader. Confined to the loop. */
 final class LeaderSearch {
-    private static final long PAUSE_MIN = SECONDS.toNanos(1);
-    private static final long PAUSE_MAX = SECONDS.toNanos(30);
+    private static final long BACKOFF_MIN = SECONDS.toNanos(1);
+    private static final long BACKOFF_MAX = SECONDS.toNanos(30);
 
     private final Cluster cluster;
-    private final Loop.Timer nextRound;
+    private final EventLoop.Timer nextRound;
     private final Map<Endpoint, Connection> probes = new HashMap<>();
-    private long pause = PAUSE_MIN;
+    private long backoff = BACKOFF_MIN;
 
-    LeaderSearch(Cluster cluster, Loop loop) {
+    LeaderSearch(Cluster cluster, EventLoop loop) {
         this.cluster = cluster;
-        nextRound = loop.timer(this::startRound);
+        nextRound = loop.newTimer(this::startRound);
     }
 
     /** Call it after each message of any connection. */
@@ -26,13 +26,13 @@ final class LeaderSearch {
         if (connection == cluster.preferred().connection()) {
             if (!connection.isLeader() && !nextRound.isSet()) {
                 startRound();
-            } else if (connection.isLeader() && connection.hasResponded() && pause > PAUSE_MIN) {
+            } else if (connection.isLeader() && connection.hasResponded() && backoff > BACKOFF_MIN) {
                 // Only now, so that the search backs off from a node that claims to lead and serves nothing.
-                pause = PAUSE_MIN;
-                nextRound.setAfter(pause);
+                backoff = BACKOFF_MIN;
+                nextRound.setAfter(backoff);
             }
         } else if (probes.remove(connection.endpoint, connection)) {
-            if (connection.isLeader() && !cluster.isAtLeader()) {
+            if (connection.isLeader() && !cluster.isConnectedToLeader()) {
                 switchTo(connection);
             } else {
                 connection.retire();
@@ -45,21 +45,21 @@ final class LeaderSearch {
         closeProbes();
     }
 
-    private boolean isAtFollower() {
-        return cluster.preferred().isMultiplexed() && !cluster.isAtLeader();
+    private boolean isConnectedToFollower() {
+        return cluster.preferred().isMultiplexed() && !cluster.isConnectedToLeader();
     }
 
     private void startRound() {
-        if (isAtFollower()) {
-            nextRound.setAfter(pause);
-            pause = Math.min(pause * 2, PAUSE_MAX);
+        if (isConnectedToFollower()) {
+            nextRound.setAfter(backoff);
+            backoff = Math.min(backoff * 2, BACKOFF_MAX);
             probes.values().removeIf(Connection::isClosed);
             cluster.nodes.forEach(node -> node.whenResolved(() -> probe(node)));
         }
     }
 
     private void probe(Node node) {
-        if (isAtFollower()) {
+        if (isConnectedToFollower()) {
             for (var endpoint : node.endpoints()) {
                 if (endpoint != cluster.preferred().connection().endpoint) {
                     probes.computeIfAbsent(endpoint, key -> Connection.open(node, endpoint));
@@ -72,7 +72,7 @@ final class LeaderSearch {
         closeProbes();
         cluster.nodes.forEach(Node::disconnect);
         cluster.prefer(leader.node);
-        leader.node.use(leader);
+        leader.node.activate(leader);
     }
 
     private void closeProbes() {

@@ -71,7 +71,7 @@ public final class LockRequest {
 
     /** Sets how long the lock stays held after a crash, a pause or loss of contact. */
     public LockRequest ttl(Duration value) {
-        return new LockRequest(engine, settings, names, locks, options, Settings.checkedTtl(value));
+        return new LockRequest(engine, settings, names, locks, options, Settings.validateTtl(value));
     }
 
     /** Returns how long the lock stays held after a crash, a pause or loss of contact. */
@@ -122,9 +122,9 @@ public final class LockRequest {
         T result;
         try {
             result = task.call(lock);
-        } catch (Throwable problem) {
-            lock.closeAfter(problem);
-            throw problem;
+        } catch (Throwable error) {
+            lock.closeAfterFailure(error);
+            throw error;
         }
         lock.close();
         return result;
@@ -140,36 +140,36 @@ public final class LockRequest {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        var keeper = begin(Hold.NEVER, Thread.currentThread());
-        keeper.await();
-        return held(keeper);
+        var driver = startHold(Hold.NEVER, Thread.currentThread());
+        driver.await();
+        return toHeldLock(driver);
     }
 
     /** Waits in the queue until the lock is held, whether the thread is interrupted or not. */
     public HeldLock acquireUninterruptibly() {
-        var keeper = begin(Hold.NEVER, Thread.currentThread());
-        keeper.settled().join();
-        return held(keeper);
+        var driver = startHold(Hold.NEVER, Thread.currentThread());
+        driver.settled().join();
+        return toHeldLock(driver);
     }
 
     /** Returns a future for the lock. Cancelling it leaves the queue. */
     public CompletableFuture<HeldLock> acquireAsync() {
-        var keeper = begin(Hold.NEVER, null);
+        var driver = startHold(Hold.NEVER, null);
         var lock = new CompletableFuture<HeldLock>();
-        lock.whenComplete((held, problem) -> {
-            if (problem instanceof CancellationException) {
-                keeper.release(0);
+        lock.whenComplete((held, error) -> {
+            if (error instanceof CancellationException) {
+                driver.release(0);
             }
         });
-        keeper.settled()
+        driver.settled()
                 .thenRunAsync(
                         () -> {
                             try {
-                                if (!lock.complete(held(keeper))) {
-                                    keeper.release(0);
+                                if (!lock.complete(toHeldLock(driver))) {
+                                    driver.release(0);
                                 }
-                            } catch (LeaseholdException problem) {
-                                lock.completeExceptionally(problem);
+                            } catch (LeaseholdException error) {
+                                lock.completeExceptionally(error);
                             }
                         },
                         engine.callbacks);
@@ -182,9 +182,9 @@ public final class LockRequest {
      * @throws ClusterUnavailableException if no node answers for 3 s
      */
     public Attempt tryAcquire() {
-        var keeper = begin(0, Thread.currentThread());
-        keeper.settled().join();
-        return attempt(keeper);
+        var driver = startHold(0, Thread.currentThread());
+        driver.settled().join();
+        return toAttempt(driver);
     }
 
     /**
@@ -197,32 +197,32 @@ public final class LockRequest {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        var keeper = begin(Clock.nanos(timeout), Thread.currentThread());
-        keeper.await();
-        return attempt(keeper);
+        var driver = startHold(Clock.clampedNanos(timeout), Thread.currentThread());
+        driver.await();
+        return toAttempt(driver);
     }
 
     private LockRequest withLock(String name, Object lock) {
         Objects.requireNonNull(name, "name");
-        return new LockRequest(engine, settings, added(names, name), added(locks, lock), options, ttl);
+        return new LockRequest(engine, settings, append(names, name), append(locks, lock), options, ttl);
     }
 
     private LockRequest withOption(String option, Comparable<?> value) {
-        var all = new LinkedHashMap<>(options);
-        all.put(option, Objects.requireNonNull(value, option));
-        return new LockRequest(engine, settings, names, locks, all, ttl);
+        var copy = new LinkedHashMap<>(options);
+        copy.put(option, Objects.requireNonNull(value, option));
+        return new LockRequest(engine, settings, names, locks, copy, ttl);
     }
 
-    private static <T> List<T> added(List<T> list, T item) {
+    private static <T> List<T> append(List<T> list, T item) {
         if (list.isEmpty()) {
             return List.of(item);
         }
-        var all = new ArrayList<>(list);
-        all.add(item);
-        return List.copyOf(all);
+        var copy = new ArrayList<>(list);
+        copy.add(item);
+        return List.copyOf(copy);
     }
 
-    private Keeper begin(long timeout, Thread holder) {
+    private HoldDriver startHold(long timeout, Thread holderThread) {
         if (names.isEmpty()) {
             throw new IllegalStateException("at least one lock name is required");
         }
@@ -234,31 +234,31 @@ public final class LockRequest {
         }
         fields.putAll(options);
         if (!(options.get(ACTOR) instanceof String actor)) {
-            return new Keeper(engine, fields, names, ttl.toNanos(), timeout, holder);
+            return new HoldDriver(engine, fields, names, ttl.toNanos(), timeout, holderThread);
         }
-        return engine.actors.begin(actor, client -> {
+        return engine.actors.startHold(actor, client -> {
             fields.put("client", client);
-            return new Keeper(engine, fields, names, ttl.toNanos(), timeout, holder);
+            return new HoldDriver(engine, fields, names, ttl.toNanos(), timeout, holderThread);
         });
     }
 
-    private HeldLock held(Keeper keeper) {
-        var status = keeper.status();
+    private HeldLock toHeldLock(HoldDriver driver) {
+        var status = driver.status();
         if (status.tokens().isEmpty()) {
-            throw Report.error(names, status);
+            throw Outcomes.toException(names, status);
         }
-        return new HeldLock(engine, keeper);
+        return new HeldLock(engine, driver);
     }
 
-    private Attempt attempt(Keeper keeper) {
-        var status = keeper.status();
+    private Attempt toAttempt(HoldDriver driver) {
+        var status = driver.status();
         if (status.state() != Hold.State.REFUSED) {
-            return new Attempt(held(keeper), null);
+            return new Attempt(toHeldLock(driver), null);
         }
         if (!status.reason().equals("timeout")) {
-            return new Attempt(null, Report.refusal(names, status.answer()));
+            return new Attempt(null, Outcomes.toRefusal(names, status.lastResponse()));
         }
-        return new Attempt(null, Report.refusal(names, Holders.find(engine, settings.namespace(), keeper)));
+        return new Attempt(null, Outcomes.toRefusal(names, HolderLookup.find(engine, settings.namespace(), driver)));
     }
 
     /** Returns the names of the locks, for messages. */

@@ -23,7 +23,7 @@ public final class Locks implements AutoCloseable {
     private final Engine engine;
     private final LockRequest request;
 
-    Locks(Settings settings, Loop loop) {
+    Locks(Settings settings, EventLoop loop) {
         engine = new Engine(settings, loop);
         request = new LockRequest(engine, settings);
     }
@@ -84,11 +84,11 @@ public final class Locks implements AutoCloseable {
 
     /** Returns a request for these locks, all or none. */
     public LockRequest exclusive(String... names) {
-        var all = request;
+        var combined = request;
         for (var name : names) {
-            all = all.exclusive(name);
+            combined = combined.exclusive(name);
         }
-        return all;
+        return combined;
     }
 
     /** Returns a request for a lock that is held together with others who share it. */
@@ -117,7 +117,7 @@ public final class Locks implements AutoCloseable {
         private final Map<String, String> environment;
         private final List<String> nodes = new ArrayList<>();
         private SSLSocketFactory tls;
-        private Token token;
+        private AccessToken token;
         private String namespace;
         private String owner;
         private Duration ttl = Duration.ofSeconds(30);
@@ -141,7 +141,7 @@ public final class Locks implements AutoCloseable {
          * scheme are reached over TLS. Default: {@code LEASEHOLD_TLS_CA}.
          */
         public Builder tlsCa(Path certificate) {
-            tls = Tls.trust(certificate);
+            tls = Tls.socketFactoryTrusting(certificate);
             return this;
         }
 
@@ -156,13 +156,13 @@ public final class Locks implements AutoCloseable {
          * LEASEHOLD_TOKEN_FILE} names, or {@code LEASEHOLD_TOKEN}.
          */
         public Builder token(String accessToken) {
-            token = Token.of(accessToken);
+            token = AccessToken.fromString(accessToken);
             return this;
         }
 
         /** Names a file with the access token. It is read again when the cluster rejects the token, and may be missing at first. */
         public Builder tokenFile(Path file) {
-            token = Token.from(file);
+            token = AccessToken.fromFile(file);
             return this;
         }
 
@@ -180,7 +180,7 @@ public final class Locks implements AutoCloseable {
 
         /** Sets how long a lock stays held after a crash, a pause or loss of contact. Default: 30 s. */
         public Builder ttl(Duration value) {
-            ttl = Settings.checkedTtl(value);
+            ttl = Settings.validateTtl(value);
             return this;
         }
 
@@ -194,19 +194,20 @@ public final class Locks implements AutoCloseable {
         }
 
         public Locks build() {
-            var authority = Settings.variable(environment, "LEASEHOLD_TLS_CA");
-            var factory = tls == null && !authority.isEmpty() ? Tls.trust(Path.of(authority)) : tls;
-            var variable = Settings.variable(environment, "LEASEHOLD_HTTP");
-            var addresses = !nodes.isEmpty() ? String.join(",", nodes) : variable.isEmpty() ? "127.0.0.1" : variable;
+            var caFile = Settings.readVariable(environment, "LEASEHOLD_TLS_CA");
+            var factory = tls == null && !caFile.isEmpty() ? Tls.socketFactoryTrusting(Path.of(caFile)) : tls;
+            var addressList = Settings.readVariable(environment, "LEASEHOLD_HTTP");
+            var addresses =
+                    !nodes.isEmpty() ? String.join(",", nodes) : addressList.isEmpty() ? "127.0.0.1" : addressList;
             return new Locks(
                     new Settings(
                             NodeAddress.parseList(addresses, factory),
-                            token == null ? Settings.token(environment) : token,
-                            namespace == null ? Settings.variable(environment, "LEASEHOLD_NAMESPACE") : namespace,
-                            owner == null ? Settings.ownerOfThisProcess(environment) : owner,
+                            token == null ? Settings.readToken(environment) : token,
+                            namespace == null ? Settings.readVariable(environment, "LEASEHOLD_NAMESPACE") : namespace,
+                            owner == null ? Settings.defaultOwner(environment) : owner,
                             ttl,
                             shutdownGrace),
-                    new Loop(new Clock()));
+                    new EventLoop(new Clock()));
         }
     }
 }

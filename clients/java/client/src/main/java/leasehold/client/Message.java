@@ -11,14 +11,14 @@ record Message(boolean isLeader, List<Response> responses) {
 
     static Message parse(String text) throws ProtocolException {
         if (!(Json.readOrNull(text) instanceof Map<?, ?> fields && fields.get("responses") instanceof List<?> items)) {
-            throw new ProtocolException(Hold.NO_NODE);
+            throw new ProtocolException(Hold.UNEXPECTED_RESPONSE);
         }
         var responses = new ArrayList<Response>(items.size());
         for (var item : items) {
             if (!(item instanceof Map<?, ?> response
                     && response.get("n") instanceof Long number
                     && response.get("status") instanceof Long status)) {
-                throw new ProtocolException(Hold.NO_NODE);
+                throw new ProtocolException(Hold.UNEXPECTED_RESPONSE);
             }
             responses.add(new Response(number, status.intValue(), response.get("body")));
         }

@@ -10,25 +10,25 @@ import java.util.concurrent.TimeUnit;
 /** One configured address. It picks the IP address and the transport for each request. Confined to the loop. */
 final class Node {
     /** An IP address that was demoted is not returned to for this long, which bounds the rate of new connections. */
-    private static final long DEMOTION_TIME = TimeUnit.SECONDS.toNanos(1);
+    private static final long DEMOTION_COOLDOWN = TimeUnit.SECONDS.toNanos(1);
 
     final Cluster cluster;
-    final Loop loop;
+    final EventLoop loop;
     final NodeAddress address;
-    final Token token;
+    final AccessToken token;
 
-    private final Host host;
+    private final HostResolver host;
     /** The first one is in use. */
     private final List<Endpoint> endpoints = new ArrayList<>();
     /** The WebSocket for new requests, which may still be opening, or null. */
     private Connection connection;
 
-    Node(Cluster cluster, Loop loop, NodeAddress address, Token token, Host.Resolver resolver) {
+    Node(Cluster cluster, EventLoop loop, NodeAddress address, AccessToken token, HostResolver.Lookup lookup) {
         this.cluster = cluster;
         this.loop = loop;
         this.address = address;
-        this.token = address.mayCarryToken() ? token : token.withheld();
-        host = new Host(address.host(), resolver, loop, this::setAddresses);
+        this.token = address.isSafeForToken() ? token : token.forPlaintext();
+        host = new HostResolver(address.host(), lookup, loop, this::setAddresses);
     }
 
     Connection connection() {
@@ -46,24 +46,24 @@ final class Node {
 
     /** Sends a request. Its outcome is reported in a later task of the loop. */
     void send(Call call) {
-        call.carrier = null;
+        call.transport = null;
         if (endpoints.isEmpty()) {
             host.whenResolved(() -> loop.run(() -> sendResolved(call)));
             return;
         }
         if (connection == null && call.fitsWebSocket() && endpoints.get(0).mayUpgrade(loop.clock.now())) {
-            host.refresh(Host.FRESH);
+            host.refresh(HostResolver.REFRESH_INTERVAL_MIN);
             connection = Connection.open(this, endpoints.get(0));
             connection.endpoint.recordUpgradeAttempt(loop.clock.now());
         }
-        var endpoint = endpointInUse();
+        var endpoint = activeEndpoint();
         if (call.firstEndpoint == null) {
             call.firstEndpoint = endpoint;
         }
-        if (connection != null && call.fitsWebSocket() && (connection.isOpen() || !endpoint.isPlain)) {
+        if (connection != null && call.fitsWebSocket() && (connection.isOpen() || !endpoint.usesFallback)) {
             connection.send(call);
         } else {
-            Exchange.start(call, endpoint);
+            HttpExchange.start(call, endpoint);
         }
     }
 
@@ -79,21 +79,21 @@ final class Node {
     }
 
     void refreshAddresses() {
-        host.refresh(Host.STALE);
+        host.refresh(HostResolver.REFRESH_INTERVAL);
     }
 
     /** Sends new requests over this open connection. */
-    void use(Connection opened) {
+    void activate(Connection opened) {
         connection = opened;
-        opened.endpoint.isPlain = false;
+        opened.endpoint.usesFallback = false;
         if (endpoints.remove(opened.endpoint)) {
             endpoints.add(0, opened.endpoint);
         }
-        cluster.onMultiplexed.run();
+        cluster.onWebSocketOpen.run();
     }
 
     /** The connection takes no more requests. */
-    void forget(Connection retired) {
+    void detach(Connection retired) {
         if (connection == retired) {
             connection = null;
         }
@@ -101,14 +101,14 @@ final class Node {
 
     /** Turns away from an IP address that is silent or responds with errors, and replaces its connection. */
     void demote(Endpoint endpoint) {
-        if (endpoint != endpointInUse()) {
+        if (endpoint != activeEndpoint()) {
             return;
         }
         cluster.reportFailure(this);
-        host.refresh(Host.FRESH);
+        host.refresh(HostResolver.REFRESH_INTERVAL_MIN);
         var next = endpoints.get(endpoints.get(0) == endpoint ? 1 % endpoints.size() : 0);
         long now = loop.clock.now();
-        if (now - next.demotedAt < DEMOTION_TIME) {
+        if (now - next.demotedAt < DEMOTION_COOLDOWN) {
             return;
         }
         endpoint.demotedAt = now;
@@ -121,39 +121,39 @@ final class Node {
     }
 
     /** No TCP or TLS connection could be made. The requests try the other IP addresses before they fail. */
-    void reportConnectFailure(Endpoint endpoint, List<Call> calls, String why) {
-        endpoint.isPlain = false; // Whatever listens there next may support the upgrade.
+    void reportConnectFailure(Endpoint endpoint, List<Call> calls, String message) {
+        endpoint.usesFallback = false; // Whatever listens there next may support the upgrade.
         moveToEnd(endpoint);
-        host.refresh(Host.FRESH);
+        host.refresh(HostResolver.REFRESH_INTERVAL_MIN);
         for (var call : calls) {
             if (++call.connectFailures < endpoints.size()) {
                 reroute(call);
             } else {
                 cluster.reportFailure(this);
-                call.fail(why, false);
+                call.fail(message, false);
             }
         }
     }
 
     /** Adds to the body of a 401 why no token, or an old one, was sent. */
     Object explainRejection(Object body) {
-        var problem = token.problem();
-        if (problem.isEmpty() || !(body instanceof Map<?, ?> fields)) {
+        var error = token.error();
+        if (error.isEmpty() || !(body instanceof Map<?, ?> fields)) {
             return body;
         }
         var explained = new HashMap<Object, Object>(fields);
-        explained.put("message", fields.get("message") instanceof String message ? problem + "; " + message : problem);
+        explained.put("message", fields.get("message") instanceof String message ? error + "; " + message : error);
         return explained;
     }
 
     /** Closes connections that have been idle for too long. Returns whether any remain. */
     boolean closeIdle() {
-        if (connection != null && connection.idleTime() >= Link.IDLE_MAX) {
+        if (connection != null && connection.idleTime() >= TcpConnection.IDLE_TIMEOUT) {
             connection.retire();
         }
         boolean hasConnections = connection != null;
         for (var endpoint : endpoints) {
-            hasConnections |= endpoint.closeIdle(Link.IDLE_MAX);
+            hasConnections |= endpoint.closeIdle(TcpConnection.IDLE_TIMEOUT);
         }
         return hasConnections;
     }
@@ -174,13 +174,13 @@ final class Node {
     private void sendResolved(Call call) {
         if (endpoints.isEmpty()) {
             cluster.reportFailure(this);
-            call.fail(host.problem(), false);
+            call.fail(host.error(), false);
         } else {
             reroute(call);
         }
     }
 
-    private Endpoint endpointInUse() {
+    private Endpoint activeEndpoint() {
         return connection != null ? connection.endpoint : endpoints.get(0);
     }
 
@@ -191,9 +191,9 @@ final class Node {
     }
 
     /** Keeps the order of known addresses. New ones go before those that were demoted. */
-    private void setAddresses(List<InetAddress> found) {
+    private void setAddresses(List<InetAddress> addresses) {
         for (var endpoint : List.copyOf(endpoints)) {
-            if (!found.contains(endpoint.ip)) {
+            if (!addresses.contains(endpoint.ip)) {
                 endpoints.remove(endpoint);
                 endpoint.closeIdle(0);
             }
@@ -202,7 +202,7 @@ final class Node {
         while (position < endpoints.size() && endpoints.get(position).demotedAt == -Hold.NEVER) {
             position++;
         }
-        for (var ip : found) {
+        for (var ip : addresses) {
             if (endpoints.stream().noneMatch(endpoint -> endpoint.ip.equals(ip))) {
                 endpoints.add(position++, new Endpoint(ip, loop.threads));
             }

@@ -12,9 +12,9 @@ import javax.net.ssl.SSLSocketFactory;
  * @param tls null for plaintext
  */
 record NodeAddress(String host, int port, String prefix, SSLSocketFactory tls) {
-    static final int PORT = 7402;
+    static final int DEFAULT_PORT = 7402;
 
-    private static final Pattern ENTRY =
+    private static final Pattern ENTRY_PATTERN =
             Pattern.compile("(?:([^:/]*)://)?(\\[[0-9A-Fa-f:.]+]|[\\w.-]+)(?::([^:/]*))?(/[!-~]*)?");
 
     /**
@@ -36,11 +36,11 @@ record NodeAddress(String host, int port, String prefix, SSLSocketFactory tls) {
         return addresses;
     }
 
-    private static NodeAddress parse(String entry, int position, SSLSocketFactory given) {
+    private static NodeAddress parse(String entry, int position, SSLSocketFactory customTls) {
         if (entry.contains("?") || entry.contains("#")) {
             throw invalid(position, entry.contains("?") ? "a query is not supported" : "a fragment is not supported");
         }
-        var parts = ENTRY.matcher(entry);
+        var parts = ENTRY_PATTERN.matcher(entry);
         if (!parts.matches()) {
             throw invalid(position, "the host or prefix is malformed (an IPv6 address needs brackets)");
         }
@@ -48,26 +48,27 @@ record NodeAddress(String host, int port, String prefix, SSLSocketFactory tls) {
         if (scheme != null && !scheme.matches("(?i)https?")) {
             throw invalid(position, "the scheme must be http or https");
         }
-        boolean isEncrypted = scheme == null ? given != null : scheme.equalsIgnoreCase("https");
-        int port = scheme == null ? PORT : isEncrypted ? 443 : 80;
+        boolean isEncrypted = scheme == null ? customTls != null : scheme.equalsIgnoreCase("https");
+        int port = scheme == null ? DEFAULT_PORT : isEncrypted ? 443 : 80;
         if (parts.group(3) != null) {
             port = parts.group(3).matches("\\d{1,5}") ? Integer.parseInt(parts.group(3)) : 0;
         }
         if (port < 1 || port > 65_535) {
             throw invalid(position, "the port must be between 1 and 65535");
         }
-        var tls = !isEncrypted ? null : given != null ? given : (SSLSocketFactory) SSLSocketFactory.getDefault();
+        var tls =
+                !isEncrypted ? null : customTls != null ? customTls : (SSLSocketFactory) SSLSocketFactory.getDefault();
         var prefix = parts.group(4) == null ? "" : parts.group(4).replaceFirst("/+$", "");
         return new NodeAddress(parts.group(2).replaceAll("[\\[\\]]", ""), port, prefix, tls);
     }
 
-    private static IllegalArgumentException invalid(int position, String why) {
-        return new IllegalArgumentException("invalid node address (entry " + position + "): " + why
+    private static IllegalArgumentException invalid(int position, String detail) {
+        return new IllegalArgumentException("invalid node address (entry " + position + "): " + detail
                 + ": use [http://|https://]HOST[:PORT][/PREFIX]");
     }
 
     /** Returns whether requests are encrypted or stay on this machine. */
-    boolean mayCarryToken() {
+    boolean isSafeForToken() {
         return tls != null
                 || host.equalsIgnoreCase("localhost")
                 || host.matches("127(\\.\\d+){3}")

@@ -31,7 +31,7 @@ final class PendingReleases {
     }
 
     /** Returns a future for the end of all releases of these locks that are pending now, or null if there are none. */
-    CompletableFuture<Void> of(List<String> names) {
+    CompletableFuture<Void> allOf(List<String> names) {
         if (byName.isEmpty()) {
             return null;
         }

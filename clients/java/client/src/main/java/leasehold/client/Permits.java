@@ -8,15 +8,15 @@ import java.util.function.IntSupplier;
 /** A fair semaphore for holds. Confined to the loop. */
 final class Permits {
     private final IntSupplier limit;
-    private final Set<Keeper> holders = new HashSet<>();
-    private final Set<Keeper> queue = new LinkedHashSet<>();
+    private final Set<HoldDriver> holders = new HashSet<>();
+    private final Set<HoldDriver> queue = new LinkedHashSet<>();
 
     Permits(IntSupplier limit) {
         this.limit = limit;
     }
 
     /** Returns whether the hold has a permit. Otherwise it is queued, and woken once it has one. */
-    boolean acquire(Keeper hold) {
+    boolean acquire(HoldDriver hold) {
         if (tryAcquire(hold, limit.getAsInt())) {
             return true;
         }
@@ -25,12 +25,12 @@ final class Permits {
     }
 
     /** Returns whether the hold has a permit. It gets one only while fewer than this many are in use. */
-    boolean tryAcquire(Keeper hold, int inUseMax) {
+    boolean tryAcquire(HoldDriver hold, int inUseMax) {
         return queue.isEmpty() && holders.size() < inUseMax && holders.add(hold) || holders.contains(hold);
     }
 
     /** Returns the hold's permit, or removes it from the queue. */
-    void release(Keeper hold) {
+    void release(HoldDriver hold) {
         if (holders.remove(hold)) {
             grantUpTo(limit.getAsInt());
         } else {
@@ -45,7 +45,7 @@ final class Permits {
 
     /** Wakes the queued holds, which keep their positions. */
     void wakeAll() {
-        queue.forEach(Keeper::wake);
+        queue.forEach(HoldDriver::wake);
     }
 
     private void grantUpTo(int inUseMax) {

@@ -11,7 +11,12 @@ import java.util.Map;
 
 /** What all locks of a client have in common. */
 record Settings(
-        List<NodeAddress> nodes, Token token, String namespace, String owner, Duration ttl, Duration shutdownGrace) {
+        List<NodeAddress> nodes,
+        AccessToken token,
+        String namespace,
+        String owner,
+        Duration ttl,
+        Duration shutdownGrace) {
     private static final Duration TTL_MIN = Duration.ofMillis(100);
     static final Duration TTL_MAX = Duration.ofDays(1);
 
@@ -21,7 +26,7 @@ record Settings(
                     "no node address: pass one, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP");
         }
         for (var node : nodes) {
-            if (!node.mayCarryToken() && !token.get().isEmpty()) {
+            if (!node.isSafeForToken() && !token.get().isEmpty()) {
                 throw new IllegalArgumentException("the access token would be sent to " + node
                         + " in plaintext: use https://, or set tlsCa or LEASEHOLD_TLS_CA "
                         + "to a file with the output of `leasehold secret ca`");
@@ -29,7 +34,7 @@ record Settings(
         }
     }
 
-    static Duration checkedTtl(Duration ttl) {
+    static Duration validateTtl(Duration ttl) {
         if (ttl.compareTo(TTL_MIN) < 0 || ttl.compareTo(TTL_MAX) > 0) {
             throw new IllegalArgumentException("the TTL must be between 100 ms and 24 h, not " + ttl);
         }
@@ -37,7 +42,7 @@ record Settings(
     }
 
     /** Reads a variable, without the quotes and blanks that env files leave around it. Empty if it is not set. */
-    static String variable(Map<String, String> environment, String name) {
+    static String readVariable(Map<String, String> environment, String name) {
         return environment
                 .getOrDefault(name, "")
                 .strip()
@@ -46,18 +51,18 @@ record Settings(
     }
 
     /** Returns the token in the environment, or none. */
-    static Token token(Map<String, String> environment) {
-        var file = variable(environment, "LEASEHOLD_TOKEN_FILE");
+    static AccessToken readToken(Map<String, String> environment) {
+        var file = readVariable(environment, "LEASEHOLD_TOKEN_FILE");
         if (!file.isEmpty()) {
-            return Token.from(Path.of(file));
+            return AccessToken.fromFile(Path.of(file));
         }
-        var token = variable(environment, "LEASEHOLD_TOKEN");
+        var token = readVariable(environment, "LEASEHOLD_TOKEN");
         // `leasehold lock` sets the same variable for its command, to a fencing token.
-        return token.startsWith("lht_") ? Token.of(token) : Token.NONE;
+        return token.startsWith("lht_") ? AccessToken.fromString(token) : AccessToken.NONE;
     }
 
     /** Returns {@code user@host:pid}. */
-    static String ownerOfThisProcess(Map<String, String> environment) {
+    static String defaultOwner(Map<String, String> environment) {
         return System.getProperty("user.name") + "@" + hostName(environment) + ":"
                 + ProcessHandle.current().pid();
     }
@@ -71,7 +76,7 @@ record Settings(
         var name = environment.getOrDefault("COMPUTERNAME", environment.getOrDefault("HOSTNAME", ""));
         try {
             return name.isEmpty() ? InetAddress.getLocalHost().getHostName() : name;
-        } catch (UnknownHostException unnamed) {
+        } catch (UnknownHostException unresolved) {
             return "localhost";
         }
     }

@@ -33,9 +33,9 @@ final class Tls {
     private Tls() {}
 
     /** Trusts only the certificates in a file. */
-    static SSLSocketFactory trust(Path authority) {
+    static SSLSocketFactory socketFactoryTrusting(Path caFile) {
         try {
-            var bytes = Files.readAllBytes(authority);
+            var bytes = Files.readAllBytes(caFile);
             if (bytes.length < 2 || bytes[0] != DER_SEQUENCE || bytes[1] >= 0) {
                 bytes = TextFile.decode(bytes).getBytes(UTF_8);
             }
@@ -46,15 +46,15 @@ final class Tls {
                 store.setCertificateEntry("ca-" + store.size(), certificate);
             }
             if (store.size() == 0) {
-                throw new IllegalArgumentException(authority + " contains no certificate");
+                throw new IllegalArgumentException(caFile + " contains no certificate");
             }
             var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
             trust.init(store);
             var context = SSLContext.getInstance("TLS");
             context.init(null, trust.getTrustManagers(), null);
             return context.getSocketFactory();
-        } catch (IOException | GeneralSecurityException problem) {
-            throw new IllegalArgumentException("cannot read the certificate in " + authority + ": " + problem, problem);
+        } catch (IOException | GeneralSecurityException error) {
+            throw new IllegalArgumentException("cannot read the certificate in " + caFile + ": " + error, error);
         }
     }
 
@@ -72,7 +72,7 @@ final class Tls {
             parameters.setEndpointIdentificationAlgorithm("HTTPS");
         }
         if (!isIp) {
-            parameters.setServerNames(List.of(isVerifiedByJdk ? new SNIHostName(name) : new AnyHostName(name)));
+            parameters.setServerNames(List.of(isVerifiedByJdk ? new SNIHostName(name) : new UnvalidatedHostName(name)));
         }
         socket.setSSLParameters(parameters);
         socket.startHandshake();
@@ -109,8 +109,8 @@ final class Tls {
         throw new CertificateException("it is not valid for the name " + name);
     }
 
-    private static final class AnyHostName extends SNIServerName {
-        AnyHostName(String name) {
+    private static final class UnvalidatedHostName extends SNIServerName {
+        UnvalidatedHostName(String name) {
             super(StandardConstants.SNI_HOST_NAME, name.getBytes(US_ASCII));
         }
     }

@@ -29,7 +29,7 @@ final class WebSocket {
         /** The token counts as replaced if the message has a 401 and the token file now has another token. */
         void onMessage(Message message, boolean isTokenReplaced);
 
-        void onEnd(Throwable problem);
+        void onClosed(Throwable error);
     }
 
     /** A message takes no more requests once it has this size. */
@@ -39,7 +39,7 @@ final class WebSocket {
     /** From RFC 6455, section 1.3. */
     private static final String ACCEPT_SUFFIX = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-    private static final int TOKEN_REVOKED = 1008;
+    private static final int CLOSE_CODE_TOKEN_REVOKED = 1008;
     private static final byte[] NORMAL_CLOSURE = {0x03, (byte) 0xe8};
     private static final int PONGS_MAX = 16;
 
@@ -48,7 +48,7 @@ final class WebSocket {
     private final Listener listener;
     private final Queue<Call> outbox = new ConcurrentLinkedQueue<>();
     private final Queue<byte[]> pongs = new ArrayBlockingQueue<>(PONGS_MAX);
-    private volatile Link link = new Link();
+    private volatile TcpConnection connection = new TcpConnection();
     private volatile Thread writer;
     private volatile boolean isClosing;
     /** The token that the connection was opened with. Confined to the reader. */
@@ -62,9 +62,9 @@ final class WebSocket {
 
     void start() {
         try {
-            node.loop.threads.execute(this::read);
+            node.loop.threads.execute(this::readLoop);
         } catch (OutOfMemoryError noThread) {
-            node.loop.run(() -> listener.onEnd(noThread));
+            node.loop.run(() -> listener.onClosed(noThread));
         }
     }
 
@@ -85,19 +85,19 @@ final class WebSocket {
 
     void abort() {
         close();
-        link.close();
+        connection.close();
     }
 
-    private void read() {
+    private void readLoop() {
         try {
             handshake();
-            node.loop.threads.execute(this::write);
-            var frames = new FrameReader(link.in());
+            node.loop.threads.execute(this::writeLoop);
+            var frames = new FrameReader(connection.in());
             while (true) {
                 receive(frames.next());
             }
-        } catch (IOException | RuntimeException | OutOfMemoryError problem) {
-            node.loop.run(() -> listener.onEnd(problem));
+        } catch (IOException | RuntimeException | OutOfMemoryError error) {
+            node.loop.run(() -> listener.onClosed(error));
         }
     }
 
@@ -105,14 +105,14 @@ final class WebSocket {
         var key = Base64.getEncoder().encodeToString(Entropy.bytes(16));
         secret = node.token.get();
         var head = requestUpgrade(key);
-        if (head.status() == 401 && node.token.isReplaced(secret)) {
-            link.close();
-            link = new Link();
+        if (head.status() == 401 && node.token.reloadAndCheckChanged(secret)) {
+            connection.close();
+            connection = new TcpConnection();
             secret = node.token.get();
             head = requestUpgrade(key);
         }
         if (head.status() != 101
-                || !head.lists("upgrade", "websocket")
+                || !head.fieldContains("upgrade", "websocket")
                 || !head.field("sec-websocket-accept").equals(acceptFor(key))) {
             throw new ProtocolException("the upgrade to a WebSocket failed (HTTP " + head.status() + ")");
         }
@@ -120,14 +120,14 @@ final class WebSocket {
 
     private HttpHead requestUpgrade(String key) throws IOException {
         if (isClosing) { // An abort may have missed this link.
-            link.close();
+            connection.close();
         }
-        link.connect(node.address, ip);
+        connection.connect(node.address, ip);
         node.loop.run(listener::onConnected);
         var fields = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: "
                 + key + "\r\nSec-WebSocket-Protocol: " + SUBPROTOCOL;
-        link.write(HttpHead.request("GET", node.address, "/v1/connect", secret, fields));
-        return HttpHead.read(link.in());
+        connection.write(HttpHead.encodeRequest("GET", node.address, "/v1/connect", secret, fields));
+        return HttpHead.read(connection.in());
     }
 
     static String acceptFor(String key) {
@@ -144,7 +144,7 @@ final class WebSocket {
         switch (frame.opcode()) {
             case Frame.TEXT -> {
                 var message = Message.parse(new String(payload, UTF_8));
-                boolean isTokenReplaced = message.hasStatus(401) && node.token.isReplaced(secret);
+                boolean isTokenReplaced = message.hasStatus(401) && node.token.reloadAndCheckChanged(secret);
                 node.loop.run(() -> listener.onMessage(message, isTokenReplaced));
             }
             case Frame.PING -> {
@@ -156,48 +156,48 @@ final class WebSocket {
             case Frame.PONG -> {}
             case Frame.CLOSE -> {
                 int code = payload.length < 2 ? 1005 : (payload[0] & 0xff) << 8 | payload[1] & 0xff;
-                if (code == TOKEN_REVOKED) {
-                    node.token.reread();
+                if (code == CLOSE_CODE_TOKEN_REVOKED) {
+                    node.token.reload();
                 }
                 throw new EOFException("the node closed the connection (code " + code + ")");
             }
-            default -> throw new ProtocolException(Hold.NO_NODE);
+            default -> throw new ProtocolException(Hold.UNEXPECTED_RESPONSE);
         }
     }
 
-    private void write() {
+    private void writeLoop() {
         writer = Thread.currentThread();
         var batch = new ByteArrayOutputStream();
         try {
             while (!isClosing) {
                 var pong = pongs.poll();
                 if (pong != null) {
-                    link.write(new Frame(Frame.PONG, pong).encodeMasked());
-                } else if (fill(batch)) {
-                    link.write(new Frame(Frame.TEXT, batch.toByteArray()).encodeMasked());
+                    connection.write(new Frame(Frame.PONG, pong).encodeMasked());
+                } else if (fillBatch(batch)) {
+                    connection.write(new Frame(Frame.TEXT, batch.toByteArray()).encodeMasked());
                 } else {
                     Thread.interrupted(); // A pending interrupt would turn this loop into a spin.
                     LockSupport.park(this);
                 }
             }
-            link.write(new Frame(Frame.CLOSE, NORMAL_CLOSURE).encodeMasked());
+            connection.write(new Frame(Frame.CLOSE, NORMAL_CLOSURE).encodeMasked());
         } catch (IOException broken) {
             // The reader reports it, after the responses that have already arrived.
         } finally {
             writer = null;
             if (isClosing) {
-                link.close();
+                connection.close();
             }
         }
     }
 
     /** Replaces the batch with a JSON array of queued requests. Returns false if there are none. */
-    private boolean fill(ByteArrayOutputStream batch) {
+    private boolean fillBatch(ByteArrayOutputStream batch) {
         batch.reset();
         while (batch.size() < BATCH_BYTES && !outbox.isEmpty()) {
             var call = outbox.remove();
             if (!call.isDone()) {
-                var name = call.path.equals(Hold.HOLD) ? "hold" : "release";
+                var name = call.path.equals(Hold.HOLD_PATH) ? "hold" : "release";
                 batch.write(batch.size() == 0 ? '[' : ',');
                 batch.writeBytes(
                         ("{\"n\":" + call.number + ",\"call\":\"" + name + "\",\"body\":").getBytes(ISO_8859_1));

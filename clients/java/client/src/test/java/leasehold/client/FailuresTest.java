@@ -18,36 +18,37 @@ import org.junit.jupiter.api.Timeout;
 @Timeout(60)
 class FailuresTest {
     private final FakeCluster cluster = new FakeCluster(3);
-    private final AtomicLong slept = new AtomicLong();
-    private final Locks locks = client(cluster.addresses());
+    private final AtomicLong suspendedNanos = new AtomicLong();
+    private final Locks locks = newClient(cluster.addresses());
 
     /** Its clock can be set forward, as by a suspend of the machine. */
-    private Locks client(String... addresses) {
+    private Locks newClient(String... addresses) {
         var settings = new Settings(
                 NodeAddress.parseList(String.join(",", addresses), null),
-                Token.NONE,
+                AccessToken.NONE,
                 "",
                 "alice",
                 Duration.ofSeconds(6),
                 Duration.ZERO);
-        return new Locks(settings, new Loop(new Clock(System::nanoTime, () -> System.nanoTime() + slept.get())));
+        return new Locks(
+                settings, new EventLoop(new Clock(System::nanoTime, () -> System.nanoTime() + suspendedNanos.get())));
     }
 
     @AfterEach
-    void stop() { // The client has to go on without nodes until its locks have expired. Nobody waits for that.
+    void tearDown() { // The client has to go on without nodes until its locks have expired. Nobody waits for that.
         cluster.close();
     }
 
-    private FakeCluster.Node firstAsked() {
-        return cluster.asked.get(0).node();
+    private FakeCluster.Node firstContactedNode() {
+        return cluster.requests.get(0).node();
     }
 
-    private boolean isAnotherAsked() {
-        return cluster.asked.stream().anyMatch(request -> request.node() != firstAsked());
+    private boolean hasFailedOver() {
+        return cluster.requests.stream().anyMatch(request -> request.node() != firstContactedNode());
     }
 
     @Test
-    void noOtherTestGetsThePortOfAStoppedNode() throws Exception {
+    void portOfStoppedNodeStaysReserved() throws Exception {
         var node = cluster.nodes.get(0);
         var address = new InetSocketAddress(
                 "127.0.0.1", Integer.parseInt(node.address().split(":")[1]));
@@ -58,38 +59,38 @@ class FailuresTest {
     }
 
     @Test
-    void aLockOutlivesItsNode() throws Exception {
+    void lockSurvivesNodeCrash() throws Exception {
         try (var lock = locks.acquire("orders")) {
-            firstAsked().stop();
-            cluster.until("another node is asked", this::isAnotherAsked);
+            firstContactedNode().stop();
+            cluster.waitUntil("another node is asked", this::hasFailedOver);
             lock.check();
         }
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void aLockOutlivesANodeThatHangs() throws Exception {
+    void lockSurvivesHungNode() throws Exception {
         try (var lock = locks.acquire("orders")) {
-            firstAsked().mood = FakeCluster.Mood.HANGS;
-            cluster.until("another node is asked", this::isAnotherAsked);
+            firstContactedNode().mode = FakeCluster.Mode.HANG;
+            cluster.waitUntil("another node is asked", this::hasFailedOver);
             lock.check();
         }
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void aNodeWithoutALeaderAndAProxyWithAPageArePassedOver() throws Exception {
+    void acquireSkipsLeaderlessNodeAndHtmlResponse() throws Exception {
         locks.acquire("orders").close();
-        int first = cluster.nodes.indexOf(firstAsked());
-        cluster.nodes.get(first).says(503, "{\"reason\": \"NO_LEADER\", \"message\": \"node 2 is silent\"}");
-        cluster.nodes.get((first + 1) % 3).says(200, "<html>Please log in</html>");
+        int first = cluster.nodes.indexOf(firstContactedNode());
+        cluster.nodes.get(first).respondWith(503, "{\"reason\": \"NO_LEADER\", \"message\": \"node 2 is silent\"}");
+        cluster.nodes.get((first + 1) % 3).respondWith(200, "<html>Please log in</html>");
         try (var lock = locks.acquire("orders")) {
             lock.check();
         }
     }
 
     @Test
-    void withoutNodesAHolderLosesItsLockInTime() throws Exception {
+    void lockExpiresWhenAllNodesAreDown() throws Exception {
         var lock = locks.exclusive("orders").ttl(Duration.ofSeconds(2)).acquire();
         cluster.nodes.forEach(FakeCluster.Node::stop);
         var loss = lock.loss().get();
@@ -100,9 +101,9 @@ class FailuresTest {
     }
 
     @Test
-    void aSuspendedMachineLosesItsLock() throws Exception {
+    void lockExpiresDuringSuspend() throws Exception {
         try (var lock = locks.acquire("orders")) {
-            slept.addAndGet(Duration.ofHours(1).toNanos());
+            suspendedNanos.addAndGet(Duration.ofHours(1).toNanos());
             assertFalse(lock.isHeld());
             assertEquals(Loss.Reason.EXPIRED, lock.loss().get().reason());
             assertThrows(LockLostException.class, lock::check);
@@ -110,16 +111,16 @@ class FailuresTest {
     }
 
     @Test
-    void theLossIsReportedAfterASuspendThoughNobodyAsks() throws Exception {
+    void lossAfterSuspendIsReportedWithoutPolling() throws Exception {
         var lock = locks.acquire("orders");
         var loss = lock.loss();
-        slept.addAndGet(Duration.ofHours(1).toNanos());
+        suspendedNanos.addAndGet(Duration.ofHours(1).toNanos());
         assertEquals(Loss.Reason.EXPIRED, loss.get().reason());
         assertThrows(LockLostException.class, lock::close);
     }
 
     @Test
-    void aTryReportsThatNoNodeAnswers() {
+    void tryAcquireThrowsWhenAllNodesAreDown() {
         cluster.nodes.forEach(FakeCluster.Node::stop);
         var error = assertThrows(ClusterUnavailableException.class, () -> locks.tryAcquire("orders"));
         assertTrue(
@@ -128,8 +129,9 @@ class FailuresTest {
     }
 
     @Test
-    void whatTheClusterRejectsIsThrown() {
-        cluster.nodes.forEach(node -> node.says(401, "{\"reason\": \"TOKEN_NEEDED\", \"message\": \"no token\"}"));
+    void rejectedRequestThrowsWithReason() {
+        cluster.nodes.forEach(
+                node -> node.respondWith(401, "{\"reason\": \"TOKEN_NEEDED\", \"message\": \"no token\"}"));
         var error = assertThrows(RequestRejectedException.class, () -> locks.acquire("orders"));
         assertEquals("TOKEN_NEEDED", error.reason());
         assertEquals("cannot acquire orders: no token (TOKEN_NEEDED)", error.getMessage());

@@ -20,34 +20,35 @@ import javax.net.ssl.SSLContext;
  */
 public final class FakeCluster implements AutoCloseable {
     /** How a node behaves. */
-    public enum Mood {
-        WELL,
+    public enum Mode {
+        HEALTHY,
         /** It reads requests, and never answers. */
-        HANGS,
+        HANG,
         /** It closes each connection without an answer. */
-        CUTS,
-        /** It answers each request with {@link Node#instead}. */
-        SAYS
+        DISCONNECT,
+        /** It answers each request with {@link Node#fixedBody}. */
+        FIXED_RESPONSE
     }
 
     /** A request that a node has received. */
-    public record Asked(Node node, String path, Map<String, Object> body, String authorization, boolean isPlain) {}
+    public record ReceivedRequest(
+            Node node, String path, Map<String, Object> body, String authorization, boolean isPlain) {}
 
     private static final class Hold {
         List<String> names = List.of();
         Map<String, Object> request = Map.of();
         long token;
-        long until;
-        String ended;
+        long expiresAt;
+        String endReason;
         String note = "";
 
         boolean isLive() {
-            return ended == null && System.nanoTime() < until;
+            return endReason == null && System.nanoTime() < expiresAt;
         }
     }
 
     public final List<Node> nodes = new ArrayList<>();
-    public final List<Asked> asked = new ArrayList<>();
+    public final List<ReceivedRequest> requests = new ArrayList<>();
     private final Map<Object, Hold> holds = new LinkedHashMap<>();
     private final ExecutorService threads = Executors.newCachedThreadPool(task -> {
         var thread = new Thread(task, "fake-node");
@@ -55,8 +56,8 @@ public final class FakeCluster implements AutoCloseable {
         return thread;
     });
     private long lastToken = 1000;
-    private int delayed;
-    private int delayedMax;
+    private int longPolls;
+    private int peakLongPolls;
 
     public FakeCluster(int size) {
         this(size, null);
@@ -73,18 +74,18 @@ public final class FakeCluster implements AutoCloseable {
     }
 
     /** Waits until something is true. Nothing that a test waits for takes longer than 30 s. */
-    public synchronized void until(String what, BooleanSupplier condition) throws InterruptedException {
-        long end = System.nanoTime() + TimeUnit.SECONDS.toNanos(30);
+    public synchronized void waitUntil(String description, BooleanSupplier condition) throws InterruptedException {
+        long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(30);
         while (!condition.getAsBoolean()) {
-            if (System.nanoTime() > end) {
-                throw new AssertionError("it never came: " + what + ". The nodes were asked " + asked);
+            if (System.nanoTime() > deadline) {
+                throw new AssertionError("it never came: " + description + ". The nodes were asked " + requests);
             }
             wait(20);
         }
     }
 
     /** Returns the token of the holder, or 0. */
-    public synchronized long holder(String name) {
+    public synchronized long holderToken(String name) {
         return holds.values().stream()
                 .filter(hold -> hold.isLive() && hold.token > 0 && hold.names.contains(name))
                 .mapToLong(hold -> hold.token)
@@ -93,32 +94,32 @@ public final class FakeCluster implements AutoCloseable {
     }
 
     /** Returns how many requests wait for a lock. */
-    public synchronized int queue(String name) {
+    public synchronized int queueLength(String name) {
         return (int) holds.values().stream()
                 .filter(hold -> hold.isLive() && hold.token == 0 && hold.names.contains(name))
                 .count();
     }
 
-    public synchronized long asked(String path) {
-        return asked.stream().filter(request -> request.path().equals(path)).count();
+    public synchronized long requestCount(String path) {
+        return requests.stream().filter(request -> request.path().equals(path)).count();
     }
 
     /** Returns how many long polls are waiting at the nodes. */
-    synchronized int delayed() {
-        return delayed;
+    synchronized int longPolls() {
+        return longPolls;
     }
 
     /** Returns how many requests have waited at the nodes at the same time. */
-    public synchronized int delayedMax() {
-        return delayedMax;
+    public synchronized int peakLongPolls() {
+        return peakLongPolls;
     }
 
     /** Force-releases a lock, like an operator. */
-    public synchronized void force(String name, String note) {
+    public synchronized void forceRelease(String name, String note) {
         holds.values().stream()
                 .filter(hold -> hold.isLive() && hold.token > 0 && hold.names.contains(name))
                 .forEach(hold -> {
-                    hold.ended = "forced";
+                    hold.endReason = "forced";
                     hold.note = note;
                 });
         notifyAll();
@@ -130,37 +131,37 @@ public final class FakeCluster implements AutoCloseable {
         threads.shutdownNow();
     }
 
-    private synchronized Map<String, Object> hold(Map<String, Object> body) throws InterruptedException {
+    private synchronized Map<String, Object> handleHold(Map<String, Object> body) throws InterruptedException {
         var hold = holds.computeIfAbsent(body.get("id"), id -> new Hold());
         hold.request = body;
         hold.names = ((List<?>) body.get("locks"))
                 .stream()
-                        .map(lock -> (lock instanceof Map<?, ?> one ? one.get("name") : lock).toString())
+                        .map(lock -> (lock instanceof Map<?, ?> item ? item.get("name") : lock).toString())
                         .toList();
         long ttl = (Long) body.get("ttl_ms");
-        long end = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos((Long) body.getOrDefault("wait_ms", 0L));
-        hold.until = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(ttl);
+        long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos((Long) body.getOrDefault("wait_ms", 0L));
+        hold.expiresAt = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(ttl);
         while (true) {
-            if (hold.ended != null) {
-                return Map.of("state", "lost", "reason", hold.ended, "note", hold.note);
+            if (hold.endReason != null) {
+                return Map.of("state", "lost", "reason", hold.endReason, "note", hold.note);
             }
-            boolean isNew = hold.token == 0 && isNext(hold);
-            if (isNew) {
+            boolean isNewGrant = hold.token == 0 && isGrantable(hold);
+            if (isNewGrant) {
                 hold.token = ++lastToken;
                 notifyAll();
             } else if (hold.token == 0 && !body.containsKey("wait_ms")) {
                 holds.remove(body.get("id"));
-                return refusal(hold);
+                return busyResponse(hold);
             }
-            long left = TimeUnit.NANOSECONDS.toMillis(end - System.nanoTime());
-            if (isNew || left <= 0) {
+            long remainingMs = TimeUnit.NANOSECONDS.toMillis(deadline - System.nanoTime());
+            if (isNewGrant || remainingMs <= 0) {
                 break;
             }
-            delayedMax = Math.max(delayedMax, ++delayed);
+            peakLongPolls = Math.max(peakLongPolls, ++longPolls);
             try {
-                wait(left);
+                wait(remainingMs);
             } finally {
-                delayed--;
+                longPolls--;
             }
         }
         if (hold.token == 0) {
@@ -172,7 +173,7 @@ public final class FakeCluster implements AutoCloseable {
         return Map.of("state", "held", "ttl_ms", ttl * 998 / 1000, "locks", grants);
     }
 
-    private boolean isNext(Hold hold) {
+    private boolean isGrantable(Hold hold) {
         for (var other : holds.values()) {
             if (other == hold) {
                 return holds.values().stream()
@@ -185,21 +186,23 @@ public final class FakeCluster implements AutoCloseable {
         return true;
     }
 
-    private static boolean conflicts(Hold one, Hold other) {
-        return one.isLive() && one.names.stream().anyMatch(other.names::contains);
+    private static boolean conflicts(Hold hold, Hold other) {
+        return hold.isLive() && hold.names.stream().anyMatch(other.names::contains);
     }
 
-    private Map<String, Object> refusal(Hold hold) {
-        var name =
-                hold.names.stream().filter(one -> holder(one) > 0).findFirst().orElse(hold.names.get(0));
-        var lock = new HashMap<>(look(name));
-        lock.put("waiters", queue(name));
+    private Map<String, Object> busyResponse(Hold hold) {
+        var name = hold.names.stream()
+                .filter(item -> holderToken(item) > 0)
+                .findFirst()
+                .orElse(hold.names.get(0));
+        var lock = new HashMap<>(describeLock(name));
+        lock.put("waiters", queueLength(name));
         lock.put("state", "refused");
         lock.put("reason", "held");
         return lock;
     }
 
-    private synchronized Map<String, Object> look(String name) {
+    private synchronized Map<String, Object> describeLock(String name) {
         var holders = holds.values().stream()
                 .filter(hold -> hold.isLive() && hold.token > 0 && hold.names.contains(name))
                 .map(hold -> Map.of("owner", hold.request.get("owner"), "token", "" + hold.token, "metadata", ""))
@@ -212,26 +215,26 @@ public final class FakeCluster implements AutoCloseable {
                 "waiters",
                 List.of(),
                 "waiter_count",
-                queue(name),
+                queueLength(name),
                 "delay_left_ms",
                 0);
     }
 
-    private synchronized Map<String, Object> release(Map<String, Object> body) {
+    private synchronized Map<String, Object> handleRelease(Map<String, Object> body) {
         var hold = holds.computeIfAbsent(body.get("id"), id -> new Hold());
-        boolean isReleased = hold.ended == null || hold.ended.equals("released");
-        hold.ended = isReleased ? "released" : hold.ended;
+        boolean isReleased = hold.endReason == null || hold.endReason.equals("released");
+        hold.endReason = isReleased ? "released" : hold.endReason;
         notifyAll();
-        return isReleased ? Map.of("released", true) : Map.of("released", false, "reason", hold.ended);
+        return isReleased ? Map.of("released", true) : Map.of("released", false, "reason", hold.endReason);
     }
 
     /** One node, on a port of its own. */
     public final class Node {
-        public volatile Mood mood = Mood.WELL;
-        public volatile int status = 503;
-        public volatile String instead = "";
+        public volatile Mode mode = Mode.HEALTHY;
+        public volatile int fixedStatus = 503;
+        public volatile String fixedBody = "";
         /** Whether it has the WebSocket. */
-        volatile boolean isCurrent = true;
+        volatile boolean supportsWebSocket = true;
 
         volatile boolean isLeader = true;
         /** Requests on this path get no response until it is changed. */
@@ -242,8 +245,8 @@ public final class FakeCluster implements AutoCloseable {
         private Node(SSLContext tls) {
             try {
                 port = new FakePort(this, tls, threads);
-            } catch (IOException problem) {
-                throw new UncheckedIOException(problem);
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
             }
         }
 
@@ -252,21 +255,21 @@ public final class FakeCluster implements AutoCloseable {
         }
 
         /** From now on, it answers so. */
-        public void says(int code, String text) {
-            status = code;
-            instead = text;
-            mood = Mood.SAYS;
+        public void respondWith(int code, String text) {
+            fixedStatus = code;
+            fixedBody = text;
+            mode = Mode.FIXED_RESPONSE;
         }
 
         /** Closes the port and all connections, as if it had been killed. */
         public void stop() {
-            mood = Mood.CUTS;
+            mode = Mode.DISCONNECT;
             port.stop();
         }
 
         boolean acceptsUpgrade() throws IOException, InterruptedException {
-            misbehave("/v1/connect");
-            return isCurrent;
+            injectFault("/v1/connect");
+            return supportsWebSocket;
         }
 
         FakePort.Response respond(String path, Object json, String authorization, boolean isPlain)
@@ -274,28 +277,28 @@ public final class FakeCluster implements AutoCloseable {
             @SuppressWarnings("unchecked")
             var body = (Map<String, Object>) json;
             synchronized (FakeCluster.this) {
-                asked.add(new Asked(this, path, body, authorization, isPlain));
+                requests.add(new ReceivedRequest(this, path, body, authorization, isPlain));
                 FakeCluster.this.notifyAll();
             }
-            misbehave(path);
-            if (mood == Mood.SAYS) {
-                return new FakePort.Response(status, instead);
+            injectFault(path);
+            if (mode == Mode.FIXED_RESPONSE) {
+                return new FakePort.Response(fixedStatus, fixedBody);
             }
             var response = switch (path) {
-                case "/v1/hold" -> hold(body);
-                case "/v1/release" -> release(body);
-                default -> look(body.get("name").toString());
+                case "/v1/hold" -> handleHold(body);
+                case "/v1/release" -> handleRelease(body);
+                default -> describeLock(body.get("name").toString());
             };
             return new FakePort.Response(200, Json.write(response));
         }
 
-        private void misbehave(String path) throws IOException, InterruptedException {
+        private void injectFault(String path) throws IOException, InterruptedException {
             synchronized (FakeCluster.this) {
-                while (mood == Mood.HANGS || path.equals(stalledPath)) {
+                while (mode == Mode.HANG || path.equals(stalledPath)) {
                     FakeCluster.this.wait(20);
                 }
             }
-            if (mood == Mood.CUTS) {
+            if (mode == Mode.DISCONNECT) {
                 throw new IOException("cut");
             }
         }

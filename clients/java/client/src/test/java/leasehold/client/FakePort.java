@@ -28,7 +28,7 @@ final class FakePort {
     /** The body need not be JSON. */
     record Response(int status, String body) {}
 
-    private interface Work {
+    private interface Handler {
         void run() throws IOException, InterruptedException;
     }
 
@@ -45,7 +45,7 @@ final class FakePort {
         this.threads = threads;
         server = tls == null ? new ServerSocket() : tls.getServerSocketFactory().createServerSocket();
         server.setReuseAddress(true);
-        server.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), reservedPort()), 1_024);
+        server.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), reservePort()), 1_024);
         threads.execute(this::accept);
     }
 
@@ -55,10 +55,10 @@ final class FakePort {
 
     void stop() {
         close(server);
-        cutConnections();
+        closeConnections();
     }
 
-    void cutConnections() {
+    void closeConnections() {
         sockets.forEach(FakePort::close);
     }
 
@@ -66,7 +66,7 @@ final class FakePort {
      * Returns a port that stays reserved until the JVM exits. Clients keep retrying a stopped node, and must not reach the node of
      * another test there.
      */
-    private static synchronized int reservedPort() throws IOException {
+    private static synchronized int reservePort() throws IOException {
         var socket = new Socket();
         socket.setReuseAddress(true);
         socket.bind(new InetSocketAddress(0));
@@ -83,16 +83,16 @@ final class FakePort {
                 spawn(socket, () -> serve(socket));
             }
         } catch (IOException stopped) {
-            cutConnections();
+            closeConnections();
         }
     }
 
     /** Closes the socket if the work fails. */
-    private void spawn(Socket socket, Work work) {
+    private void spawn(Socket socket, Handler handler) {
         try {
             threads.execute(() -> {
                 try {
-                    work.run();
+                    handler.run();
                 } catch (IOException | InterruptedException ended) {
                     close(socket);
                     sockets.remove(socket);
@@ -164,8 +164,8 @@ final class FakePort {
         var payload = new byte[length == 126 ? in.readUnsignedShort() : length == 127 ? (int) in.readLong() : length];
         var mask = in.readNBytes(4);
         in.readFully(payload);
-        for (int at = 0; at < payload.length; at++) {
-            payload[at] ^= mask[at % 4];
+        for (int i = 0; i < payload.length; i++) {
+            payload[i] ^= mask[i % 4];
         }
         return new String(payload, UTF_8);
     }

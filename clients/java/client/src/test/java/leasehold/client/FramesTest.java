@@ -18,7 +18,7 @@ class FramesTest {
     }
 
     @Test
-    void fragmentsAreJoinedAroundAPing() throws Exception {
+    void fragmentsAreReassembledAcrossPing() throws Exception {
         var frames = reader("0102 61c3  8901 78  007e0000  807f0000000000000001 a9");
         assertEquals(Frame.PING, frames.next().opcode());
         var message = frames.next();
@@ -51,7 +51,7 @@ class FramesTest {
     }
 
     @Test
-    void theAcceptValueIsThatOfRfc6455() {
+    void acceptValueMatchesRfc6455Example() {
         assertEquals("s3pPLMBiTxaQ9kYGzzhZRbK+xOo=", WebSocket.acceptFor("dGhlIHNhbXBsZSBub25jZQ=="));
     }
 }

@@ -18,46 +18,46 @@ class HoldTest {
         return MILLISECONDS.toNanos(time);
     }
 
-    private static Hold waiting(int nodes, long deadline) {
-        return new Hold(new Hold.Wish(Map.of("id", "1"), ms(30_000), true, deadline), nodes, 0);
+    private static Hold waitingHold(int nodes, long deadline) {
+        return new Hold(new Hold.Spec(Map.of("id", "1"), ms(30_000), true, deadline), nodes, 0);
     }
 
     @Test
-    void aShortWaitTriesEveryNode() {
-        var hold = waiting(2, ms(1));
-        hold.failed(hold.next(0), "refused", ms(20));
-        var second = hold.next(ms(20));
-        assertNull(hold.next(ms(30)));
-        hold.answered(second, 200, HELD, ms(40));
+    void shortWaitTriesEveryNode() {
+        var hold = waitingHold(2, ms(1));
+        hold.onFailure(hold.nextRequest(0), "refused", ms(20));
+        var second = hold.nextRequest(ms(20));
+        assertNull(hold.nextRequest(ms(30)));
+        hold.onResponse(second, 200, HELD, ms(40));
         assertEquals(State.HELD, hold.state());
     }
 
     @Test
-    void aShortWaitForASilentNodeEndsLikeATryLock() {
-        var hold = waiting(1, ms(1));
-        hold.next(0);
-        hold.next(ms(2_999));
+    void shortWaitOnUnresponsiveNodeFailsAfterThreeSeconds() {
+        var hold = waitingHold(1, ms(1));
+        hold.nextRequest(0);
+        hold.nextRequest(ms(2_999));
         assertEquals(State.WAITING, hold.state());
-        hold.next(ms(3_000));
+        hold.nextRequest(ms(3_000));
         assertEquals("unreachable", hold.reason());
     }
 
     @Test
-    void onlyTheFirstClosedConnectionIsRetriedOnTheSameNode() {
-        var hold = waiting(2, Hold.NEVER);
-        hold.disconnected(hold.next(0), "closed", ms(1));
-        var second = hold.next(ms(1));
+    void onlyFirstDisconnectIsRetriedOnSameNode() {
+        var hold = waitingHold(2, Hold.NEVER);
+        hold.onDisconnect(hold.nextRequest(0), "closed", ms(1));
+        var second = hold.nextRequest(ms(1));
         assertEquals(0, second.node());
-        hold.disconnected(second, "closed", ms(2));
-        assertEquals(1, hold.next(ms(2)).node());
+        hold.onDisconnect(second, "closed", ms(2));
+        assertEquals(1, hold.nextRequest(ms(2)).node());
     }
 
     @Test
-    void aWaitBehindAnUnconfirmedReleaseReportsTheOutage() {
-        var hold = waiting(1, Hold.NEVER);
+    void waitBlockedByUnconfirmedReleaseFailsAsUnreachable() {
+        var hold = waitingHold(1, Hold.NEVER);
         hold.setAwaitingRelease(true);
-        assertNull(hold.next(0));
-        assertNull(hold.next(hold.wakeAt()));
+        assertNull(hold.nextRequest(0));
+        assertNull(hold.nextRequest(hold.wakeAt()));
         assertEquals("unreachable", hold.reason());
     }
 }

@@ -12,7 +12,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 class JsonTest {
     @Test
-    void valuesAreRead() {
+    void parsesAllValueTypes() {
         var text =
                 " {\"a\": [1, -2.5e3, true, false, null, {}], \"b\\n\\u00e9\\\"\": \"\\ud83d\\ude00é/\\/\", \"c\": []} ";
         var expected =
@@ -21,7 +21,7 @@ class JsonTest {
     }
 
     @Test
-    void whatIsWrittenIsReadAgain() {
+    void writeAndReadRoundTrip() {
         var value = Map.of("name", "a\"b\\c\n\u0001é😀", "list", List.of(1L, List.of(), Map.of()), "is", true);
         assertEquals(value, Json.read(Json.write(value)));
     }
@@ -46,7 +46,7 @@ class JsonTest {
                 "{a: 1}",
                 "-"
             })
-    void anythingElseIsRejected(String text) {
+    void malformedJsonIsRejected(String text) {
         assertThrows(IllegalArgumentException.class, () -> Json.read(text));
     }
 

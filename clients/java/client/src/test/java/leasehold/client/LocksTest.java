@@ -21,9 +21,9 @@ import org.junit.jupiter.api.Timeout;
 @Timeout(60)
 class LocksTest {
     private final FakeCluster cluster = new FakeCluster(3);
-    private final Locks locks = client("alice");
+    private final Locks locks = newClient("alice");
 
-    private Locks client(String owner) {
+    private Locks newClient(String owner) {
         return new Locks.Builder(Map.of())
                 .nodes(cluster.addresses())
                 .owner(owner)
@@ -31,28 +31,28 @@ class LocksTest {
     }
 
     @AfterEach
-    void stop() {
+    void tearDown() {
         locks.close();
         cluster.close();
     }
 
     @Test
-    void aLockIsHeldWithinItsBlock() throws Exception {
+    void lockIsHeldUntilClosed() throws Exception {
         try (var lock = locks.acquire("orders")) {
-            assertEquals(cluster.holder("orders"), lock.token());
+            assertEquals(cluster.holderToken("orders"), lock.token());
             assertTrue(lock.isHeld());
             assertTrue(
                     lock.remaining().toSeconds() >= 20, () -> lock.remaining().toString());
         }
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void aRefusedTryReportsTheHolderAndTheQueue() throws Exception {
-        try (var bob = client("bob");
+    void tryAcquireOfHeldLockReportsHolderAndWaiters() throws Exception {
+        try (var bob = newClient("bob");
                 var held = bob.acquire("orders")) {
             var waiting = bob.exclusive("orders").acquireAsync();
-            cluster.until("bob waits, too", () -> cluster.queue("orders") == 1);
+            cluster.waitUntil("bob waits, too", () -> cluster.queueLength("orders") == 1);
             try (var attempt = locks.tryAcquire("orders")) {
                 assertFalse(attempt.isAcquired());
                 var refusal = attempt.refusal().orElseThrow();
@@ -69,16 +69,16 @@ class LocksTest {
     }
 
     @Test
-    void aFreeLockIsAcquiredByATry() throws Exception {
+    void tryAcquireOfFreeLockSucceeds() throws Exception {
         try (var attempt = locks.tryAcquire("orders")) {
-            assertEquals(cluster.holder("orders"), attempt.lock().token());
+            assertEquals(cluster.holderToken("orders"), attempt.lock().token());
             assertTrue(attempt.refusal().isEmpty());
         }
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void waitsOfAnyLengthAcquireAFreeLock() throws Exception {
+    void freeLockIsAcquiredWithAnyTimeout() throws Exception {
         var longest = Duration.ofSeconds(Long.MAX_VALUE);
         for (var wait : List.of(Duration.ofNanos(1), longest, longest.negated())) {
             locks.tryAcquire("orders", wait).lock().closeAfter(longest.negated());
@@ -86,7 +86,7 @@ class LocksTest {
     }
 
     @Test
-    void theShortestWaitForAHeldLockTimesOut() throws Exception {
+    void shortestWaitForHeldLockTimesOut() throws Exception {
         try (var held = locks.acquire("orders")) {
             assertFalse(locks.tryAcquire("orders", Duration.ofNanos(1)).isAcquired());
             held.check();
@@ -94,7 +94,7 @@ class LocksTest {
     }
 
     @Test
-    void aBackgroundReleasePrecedesOnlyRequestsForItsLocks() throws Exception {
+    void backgroundReleaseDelaysOnlyRequestsForSameLocks() throws Exception {
         cluster.nodes.forEach(node -> node.stalledPath = "/v1/release");
         var lock = locks.exclusive("orders", "stock").acquire();
         lock.releaseInBackground();
@@ -102,16 +102,16 @@ class LocksTest {
         lock.close();
         var next = locks.exclusive("stock").acquireAsync();
         var other = locks.acquire("prices");
-        assertEquals(0, cluster.queue("stock"));
+        assertEquals(0, cluster.queueLength("stock"));
         cluster.nodes.forEach(node -> node.stalledPath = "");
         next.get().releaseInBackground();
         other.releaseInBackground();
         locks.close();
-        assertEquals(0, cluster.holder("stock") + cluster.holder("prices"));
+        assertEquals(0, cluster.holderToken("stock") + cluster.holderToken("prices"));
     }
 
     @Test
-    void anInterruptedWaitLeavesNothingBehind() throws Exception {
+    void interruptedWaiterLeavesQueue() throws Exception {
         try (var held = locks.acquire("orders")) {
             var outcome = new CompletableFuture<Object>();
             var waiter = new Thread(() -> {
@@ -122,21 +122,21 @@ class LocksTest {
                 }
             });
             waiter.start();
-            cluster.until("it waits", () -> cluster.queue("orders") == 1);
+            cluster.waitUntil("it waits", () -> cluster.queueLength("orders") == 1);
             waiter.interrupt();
             assertEquals(InterruptedException.class, outcome.get().getClass());
-            cluster.until("it has left the queue", () -> cluster.queue("orders") == 0);
+            cluster.waitUntil("it has left the queue", () -> cluster.queueLength("orders") == 0);
             assertTrue(held.isHeld());
         }
     }
 
     @Test
-    void aCancelledFutureLeavesNothingBehind() throws Exception {
+    void cancellingFutureLeavesQueue() throws Exception {
         try (var held = locks.acquire("orders")) {
             var future = locks.exclusive("orders").acquireAsync();
-            cluster.until("it waits", () -> cluster.queue("orders") == 1);
+            cluster.waitUntil("it waits", () -> cluster.queueLength("orders") == 1);
             future.cancel(false);
-            cluster.until("it has left the queue", () -> cluster.queue("orders") == 0);
+            cluster.waitUntil("it has left the queue", () -> cluster.queueLength("orders") == 0);
             assertTrue(held.isHeld());
         }
         try (var next = locks.exclusive("orders").acquireAsync().get()) {
@@ -145,18 +145,18 @@ class LocksTest {
     }
 
     @Test
-    void anyThreadCanCloseALock() throws Exception {
+    void anyThreadCanCloseLock() throws Exception {
         var lock = locks.acquire("orders");
         CompletableFuture.runAsync(lock::close).get();
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void aLossIsReportedInEveryWay() throws Exception {
+    void lossTriggersCallbackInterruptFutureAndException() throws Exception {
         var called = new CompletableFuture<Loss>();
         var error = assertThrows(LockLostException.class, () -> {
             try (var lock = locks.acquire("orders").onLoss(called::complete).interruptOnLoss()) {
-                cluster.force("orders", "bob rolls back");
+                cluster.forceRelease("orders", "bob rolls back");
                 assertThrows(InterruptedException.class, () -> Thread.sleep(30_000));
                 assertFalse(lock.isHeld());
                 assertEquals(Loss.Reason.FORCED, lock.loss().get().reason());
@@ -168,11 +168,11 @@ class LocksTest {
     }
 
     @Test
-    void workUnderALostLockIsInterrupted() throws Exception {
+    void runIsInterruptedWhenLockIsLost() throws Exception {
         var error = assertThrows(
                 LockLostException.class,
                 () -> locks.run("orders", lock -> {
-                    cluster.force("orders", "");
+                    cluster.forceRelease("orders", "");
                     Thread.sleep(30_000);
                 }));
         assertEquals(InterruptedException.class, error.getCause().getClass());
@@ -180,21 +180,21 @@ class LocksTest {
     }
 
     @Test
-    void workUnderALockHasItsResultOrItsError() throws Exception {
-        long token = locks.exclusive("orders").call(lock -> cluster.holder("orders"));
+    void taskResultOrExceptionIsPropagated() throws Exception {
+        long token = locks.exclusive("orders").call(lock -> cluster.holderToken("orders"));
         assertTrue(token > 0);
         assertThrows(
                 IOException.class,
                 () -> locks.run("orders", lock -> {
                     throw new IOException("no disk");
                 }));
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void anInterruptDoesNotOutliveTheLock() throws Exception {
+    void closeClearsInterruptCausedByLoss() throws Exception {
         var lock = locks.acquire("orders").interruptOnLoss();
-        cluster.force("orders", "");
+        cluster.forceRelease("orders", "");
         while (!Thread.currentThread().isInterrupted()) {
             Thread.onSpinWait();
         }
@@ -211,7 +211,7 @@ class LocksTest {
             assertEquals(
                     List.of("orders", "stock", "prices", "mail"),
                     List.copyOf(both.tokens().keySet()));
-            var body = cluster.asked.get(0).body();
+            var body = cluster.requests.get(0).body();
             assertEquals(
                     List.of(
                             "orders",
@@ -223,8 +223,8 @@ class LocksTest {
     }
 
     @Test
-    void aDeadlockIsReported() {
-        cluster.nodes.forEach(node -> node.says(
+    void deadlockIsReportedWithCycle() {
+        cluster.nodes.forEach(node -> node.respondWith(
                 200,
                 "{\"state\": \"refused\", \"reason\": \"deadlock\", \"cycle\": [{\"owner\": \"alice\", \"actor\": \"c/importer\", \"waits_for\": \"stock\"},"
                         + " {\"owner\": \"bob\", \"waits_for\": \"orders\"}]}"));
@@ -234,24 +234,24 @@ class LocksTest {
         assertEquals(
                 "waiting for stock would deadlock: alice (importer) waits for stock, bob waits for orders",
                 error.getMessage());
-        assertEquals("importer", cluster.asked.get(0).body().get("actor"));
+        assertEquals("importer", cluster.requests.get(0).body().get("actor"));
     }
 
     @Test
-    void anActorDoesNotWaitForWhatItHasReleased() throws Exception {
+    void actorGetsNewClientIdAfterRelease() throws Exception {
         var request = locks.exclusive("orders").actor("importer");
         request.acquire().close();
         var lock = request.acquire();
-        cluster.nodes.forEach(node -> node.says(503, "{\"reason\": \"NO_LEADER\", \"message\": \"\"}"));
+        cluster.nodes.forEach(node -> node.respondWith(503, "{\"reason\": \"NO_LEADER\", \"message\": \"\"}"));
         Thread.currentThread().interrupt(); // So it does not wait for the answer.
         lock.close();
         assertTrue(Thread.interrupted());
-        cluster.nodes.forEach(node -> node.mood = FakeCluster.Mood.WELL);
+        cluster.nodes.forEach(node -> node.mode = FakeCluster.Mode.HEALTHY);
         request.acquire().close();
         var clients = new LinkedHashMap<Object, Object>();
-        for (var asked : cluster.asked) {
-            if (asked.path().equals("/v1/hold")) {
-                clients.put(asked.body().get("id"), asked.body().get("client"));
+        for (var received : cluster.requests) {
+            if (received.path().equals("/v1/hold")) {
+                clients.put(received.body().get("id"), received.body().get("client"));
             }
         }
         assertEquals(3, clients.size());
@@ -259,48 +259,48 @@ class LocksTest {
     }
 
     @Test
-    void itIsALockOfTheJdk() throws Exception {
+    void clusterLockImplementsJdkLock() throws Exception {
         var lock = locks.lock("orders");
         lock.lock();
-        assertEquals(cluster.holder("orders"), lock.held().token());
+        assertEquals(cluster.holderToken("orders"), lock.held().token());
         assertFalse(lock.tryLock());
         assertFalse(lock.tryLock(20, TimeUnit.MILLISECONDS));
         CompletableFuture.runAsync(lock::unlock).get();
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
         assertTrue(lock.tryLock());
         lock.unlock();
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void aLateUnlockDoesNotReleaseTheLockOfTheNextHolder() throws Exception {
+    void lateUnlockDoesNotReleaseNextHoldersLock() throws Exception {
         var lock = locks.lock("orders");
         lock.lock();
-        cluster.force("orders", "");
+        cluster.forceRelease("orders", "");
         CompletableFuture.runAsync(lock::lock).get();
         assertThrows(LockLostException.class, lock::unlock);
-        assertTrue(cluster.holder("orders") > 0);
+        assertTrue(cluster.holderToken("orders") > 0);
         lock.unlock();
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void aLockCanBeKeptForAWhileAfterItsUse() throws Exception {
+    void closeAfterKeepsLockForDelay() throws Exception {
         locks.acquire("orders").closeAfter(Duration.ofSeconds(20));
-        assertTrue(cluster.holder("orders") > 0);
-        var last = cluster.asked.get(cluster.asked.size() - 1);
+        assertTrue(cluster.holderToken("orders") > 0);
+        var last = cluster.requests.get(cluster.requests.size() - 1);
         assertEquals("/v1/hold", last.path());
         long ttl = (Long) last.body().get("ttl_ms");
         assertTrue(ttl > 10_000 && ttl <= 20_000, () -> "ttl_ms: " + ttl);
     }
 
     @Test
-    void aClosedClientTellsItsHolders() throws Exception {
-        var bob = client("bob");
+    void closingClientNotifiesHoldersAndWaiters() throws Exception {
+        var bob = newClient("bob");
         var lock = bob.acquire("orders");
         var waiting = bob.exclusive("orders").acquireAsync();
         bob.close();
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
         assertEquals(Loss.Reason.RELEASED, lock.loss().get().reason());
         assertThrows(LockLostException.class, lock::check);
         var error = assertThrows(ExecutionException.class, waiting::get);

@@ -29,14 +29,14 @@ class SettingsTest {
     }
 
     @Test
-    void addressesAreReadAsPeopleWriteThem() {
+    void addressListsAreParsedAndValidated() {
         assertEquals(
                 List.of("http://10.0.0.1:7402", "http://a-b.c:1", "https://x:443", "http://[::1]:7402"),
                 nodes("10.0.0.1:7402, http://a-b.c:1/,https://x,[::1]:7402,"));
         assertEquals(
                 List.of("http://a_b:7402", "http://c.:80/x/y", "https://[::1]:443", "http://d:1/z"),
                 nodes(" 'a_b';\"HTTP://c./x/y//\"\n\thTTps://[::1] ,, d:1/z"));
-        var problems = Map.of(
+        var expectedErrors = Map.of(
                 "ftp://x:1", "scheme",
                 "http://me:secret@x:1", "user name",
                 "http://me:secret,1@x:1", "user name",
@@ -46,43 +46,43 @@ class SettingsTest {
                 "x:0", "port",
                 "x:secret", "port",
                 "::1", "brackets");
-        problems.forEach((wrong, problem) -> {
-            var message = assertThrows(IllegalArgumentException.class, () -> nodes(wrong), wrong)
+        expectedErrors.forEach((invalid, expected) -> {
+            var message = assertThrows(IllegalArgumentException.class, () -> nodes(invalid), invalid)
                     .getMessage();
-            assertTrue(message.contains(problem) && !message.contains("secret"), message);
+            assertTrue(message.contains(expected) && !message.contains("secret"), message);
         });
         assertThrows(IllegalArgumentException.class, () -> new Locks.Builder(Map.of("LEASEHOLD_HTTP", ",")).build());
     }
 
     @Test
-    void theEnvironmentIsUsed(@TempDir Path folder) throws Exception {
-        var file = Files.writeString(folder.resolve("token"), "lht_first\n");
+    void settingsAreReadFromEnvironment(@TempDir Path directory) throws Exception {
+        var file = Files.writeString(directory.resolve("token"), "lht_first\n");
         try (var cluster = new FakeCluster(1)) {
             var environment = new HashMap<>(Map.of(
                     "LEASEHOLD_HTTP", " '" + cluster.addresses()[0] + "' ",
                     "LEASEHOLD_NAMESPACE", "billing",
                     "LEASEHOLD_TOKEN", "17"));
             new Locks.Builder(environment).build().acquire("orders").close();
-            assertEquals("billing", cluster.asked.get(0).body().get("namespace"));
-            assertEquals(null, cluster.asked.get(0).authorization()); // It is a fencing token of `leasehold lock`.
+            assertEquals("billing", cluster.requests.get(0).body().get("namespace"));
+            assertEquals(null, cluster.requests.get(0).authorization()); // It is a fencing token of `leasehold lock`.
 
             environment.put("LEASEHOLD_TOKEN_FILE", file.toString());
             var locks = new Locks.Builder(environment).build();
             locks.acquire("orders").close();
-            assertEquals("Bearer lht_first", cluster.asked.get(2).authorization());
+            assertEquals("Bearer lht_first", cluster.requests.get(2).authorization());
 
             // The token was rotated.
             Files.writeString(file, "lht_second\n");
-            cluster.nodes.get(0).says(401, "{\"reason\": \"TOKEN_UNKNOWN\", \"message\": \"unknown\"}");
+            cluster.nodes.get(0).respondWith(401, "{\"reason\": \"TOKEN_UNKNOWN\", \"message\": \"unknown\"}");
             assertThrows(RequestRejectedException.class, () -> locks.acquire("orders"));
-            cluster.until(
+            cluster.waitUntil(
                     "it is sent",
-                    () -> "Bearer lht_second".equals(cluster.asked.get(5).authorization()));
+                    () -> "Bearer lht_second".equals(cluster.requests.get(5).authorization()));
         }
     }
 
     @Test
-    void aTokenIsNotSentInPlaintext() {
+    void tokenWithRemotePlaintextAddressIsRejected() {
         var builder = new Locks.Builder(Map.of()).token("lht_1").nodes("10.0.0.1:7402");
         assertThrows(IllegalArgumentException.class, builder::build);
         new Locks.Builder(Map.of())
@@ -104,49 +104,51 @@ class SettingsTest {
         for (var bytes : encodings("lht_1\n")) {
             assertEquals(
                     "lht_1",
-                    Token.from(Files.write(directory.resolve("token"), bytes)).get());
+                    AccessToken.fromFile(Files.write(directory.resolve("token"), bytes))
+                            .get());
         }
     }
 
     @Test
-    void anUnusableTokenFileIsReportedAndReadAgain(@TempDir Path directory) throws Exception {
+    void invalidTokenFileIsReportedAndReread(@TempDir Path directory) throws Exception {
         var file = directory.resolve("token");
-        var token = Token.from(file);
-        assertTrue(token.problem().startsWith("cannot read the token file " + file), token.problem());
+        var token = AccessToken.fromFile(file);
+        assertTrue(token.error().startsWith("cannot read the token file " + file), token.error());
         Files.writeString(file, "lht_1");
         assertEquals("lht_1", token.get());
         for (var unusable : List.of("", "two words")) {
             Files.writeString(file, unusable);
-            token.reread();
+            token.reload();
             assertEquals("lht_1", token.get());
         }
         Files.writeString(file, "lht_2");
-        assertTrue(token.isReplaced("lht_1"));
-        assertTrue(token.isReplaced("lht_1"), "for a concurrent request, too");
+        assertTrue(token.reloadAndCheckChanged("lht_1"));
+        assertTrue(token.reloadAndCheckChanged("lht_1"), "for a concurrent request, too");
     }
 
     @Test
-    void aTokenThatAppearsLaterIsNotSentInPlaintext(@TempDir Path directory) throws Exception {
+    void tokenWrittenAfterStartupIsNotSentInPlaintext(@TempDir Path directory) throws Exception {
         var file = Files.writeString(directory.resolve("token"), "");
         var address = NodeAddress.parseList("remote", null).get(0);
-        var node = new Node(null, new Loop(new Clock()), address, Token.from(file), name -> new InetAddress[0]);
+        var node = new Node(
+                null, new EventLoop(new Clock()), address, AccessToken.fromFile(file), name -> new InetAddress[0]);
         Files.writeString(file, "lht_1");
         assertEquals("", node.token.get());
     }
 
     @Test
-    void aSlowNameServerDelaysOnlyTheFirstRequest() throws Exception {
-        var loop = new Loop(new Clock());
+    void slowDnsDelaysOnlyFirstRequest() throws Exception {
+        var loop = new EventLoop(new Clock());
         var lookups = new AtomicInteger();
         var hang = new CompletableFuture<Void>();
-        Host.Resolver resolver = name -> {
+        HostResolver.Lookup lookup = name -> {
             if (lookups.incrementAndGet() > 1) {
                 hang.join();
                 throw new UnknownHostException(name);
             }
             return new InetAddress[] {InetAddress.getLoopbackAddress()};
         };
-        var host = new Host("node-1", resolver, loop, addresses -> {});
+        var host = new HostResolver("node-1", lookup, loop, addresses -> {});
         for (int request = 0; request < 3; request++) {
             var resolved = new CompletableFuture<Void>();
             loop.run(() -> {
@@ -159,7 +161,7 @@ class SettingsTest {
     }
 
     @Test
-    void aTtlHasItsLimits() {
+    void ttlOutOfRangeIsRejected() {
         assertThrows(IllegalArgumentException.class, () -> Locks.builder().ttl(Duration.ofMillis(99)));
         assertThrows(IllegalArgumentException.class, () -> Locks.builder().ttl(Duration.ofHours(25)));
     }

@@ -29,9 +29,9 @@ class ShutdownTest {
             var lock = locks.acquire("orders");
             System.out.println("held");
             switch (arguments[1]) {
-                case "ends" -> {}
-                case "exits" -> System.exit(3);
-                case "leads" -> {
+                case "return" -> {}
+                case "exit" -> System.exit(3);
+                case "run" -> {
                     lock.close();
                     try {
                         locks.run("orders", leadership -> {
@@ -43,11 +43,11 @@ class ShutdownTest {
                         locks.acquire("orders");
                     }
                 }
-                case "waits" -> {
+                case "wait" -> {
                     lock.close();
                     System.out.println("acquired " + locks.acquire("stock"));
                 }
-                case "springs" -> {
+                case "spring" -> {
                     lock.close();
                     var hook = new Thread(() -> locks.tryAcquire("orders").close(), "SpringContextShutdownHook");
                     Runtime.getRuntime().addShutdownHook(hook);
@@ -62,14 +62,14 @@ class ShutdownTest {
         }
     }
 
-    private BufferedReader start(String how) throws Exception {
+    private BufferedReader start(String scenario) throws Exception {
         program = new ProcessBuilder(
                         Path.of(System.getProperty("java.home"), "bin", "java").toString(),
                         "-cp",
                         System.getProperty("surefire.test.class.path", System.getProperty("java.class.path")),
                         Program.class.getName(),
                         cluster.addresses()[0],
-                        how)
+                        scenario)
                 .redirectErrorStream(true)
                 .start();
         var output = new BufferedReader(new InputStreamReader(program.getInputStream(), StandardCharsets.UTF_8));
@@ -78,72 +78,72 @@ class ShutdownTest {
     }
 
     @AfterEach
-    void stop() {
+    void tearDown() {
         program.destroyForcibly();
         cluster.close();
     }
 
     @Test
-    void aProgramThatEndsReleasesWhatItHasForgotten() throws Exception {
-        start("ends");
+    void unclosedLockIsReleasedWhenMainReturns() throws Exception {
+        start("return");
         assertEquals(0, program.waitFor());
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void aHolderThatExitsIsNotWaitedFor() throws Exception {
-        start("exits");
+    void shutdownDoesNotWaitForHolderInSystemExit() throws Exception {
+        start("exit");
         assertEquals(3, program.waitFor());
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 
     @Test
-    void interruptibleWorkIsInterrupted() throws Exception {
-        var output = start("leads");
+    void shutdownInterruptsWorkUnderLock() throws Exception {
+        var output = start("run");
         assertEquals("leads", output.readLine());
         program.toHandle().destroy();
         assertEquals(143, program.waitFor());
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
         var last = output.readLine(); // If the JVM has lasted that long.
         assertTrue(last == null || last.startsWith("lost the lock orders: it was released"), last);
     }
 
     @Test
-    void aWaitEndsWithoutNoise() throws Exception {
+    void shutdownCancelsWaitSilently() throws Exception {
         try (var locks = Locks.builder().nodes(cluster.addresses()).build();
                 var held = locks.acquire("stock")) {
-            var output = start("waits");
-            cluster.until("it waits", () -> cluster.queue("stock") == 1);
+            var output = start("wait");
+            cluster.waitUntil("it waits", () -> cluster.queueLength("stock") == 1);
             program.toHandle().destroy();
             assertEquals(143, program.waitFor());
             assertEquals(null, output.readLine());
-            assertEquals(0, cluster.queue("stock"));
+            assertEquals(0, cluster.queueLength("stock"));
             held.check();
         }
     }
 
     @Test
-    void theHookOfSpringCanStillUseLocks() throws Exception {
-        start("springs");
+    void springShutdownHookCanStillAcquireLocks() throws Exception {
+        start("spring");
         assertEquals(0, program.waitFor());
-        var holds = cluster.asked.stream()
+        var holds = cluster.requests.stream()
                 .filter(request -> List.of("orders").equals(request.body().get("locks")))
                 .map(request -> request.body().get("id"))
                 .distinct();
         assertEquals(2, holds.count());
-        assertEquals(0, cluster.holder("orders"));
-        assertEquals(0, cluster.holder("invoices"));
+        assertEquals(0, cluster.holderToken("orders"));
+        assertEquals(0, cluster.holderToken("invoices"));
     }
 
     @Test
-    void aHolderThatIsStoppedMayFinishItsWork() throws Exception {
-        var output = start("works");
-        long renewals = cluster.asked("/v1/hold");
+    void holderCanFinishWorkAfterSigterm() throws Exception {
+        var output = start("work");
+        long renewals = cluster.requestCount("/v1/hold");
         program.toHandle().destroy(); // SIGTERM, while its input stays open
-        cluster.until("it is renewed", () -> cluster.asked("/v1/hold") > renewals + 1);
+        cluster.waitUntil("it is renewed", () -> cluster.requestCount("/v1/hold") > renewals + 1);
         program.getOutputStream().close();
         assertEquals("still held: true", output.readLine());
         assertEquals(143, program.waitFor());
-        assertEquals(0, cluster.holder("orders"));
+        assertEquals(0, cluster.holderToken("orders"));
     }
 }

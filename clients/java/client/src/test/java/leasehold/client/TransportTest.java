@@ -35,72 +35,72 @@ class TransportTest {
     private final Locks locks = new Locks(
             new Settings(
                     NodeAddress.parseList(node.address(), null),
-                    Token.NONE,
+                    AccessToken.NONE,
                     "",
                     "alice",
                     Duration.ofMinutes(1),
                     Duration.ZERO),
-            new Loop(new Clock(), threads));
+            new EventLoop(new Clock(), threads));
 
     @AfterEach
-    void stop() {
+    void tearDown() {
         locks.close();
         cluster.close();
     }
 
     @Test
     void plainLongPollsAreBounded() throws Exception {
-        node.isCurrent = false;
+        node.supportsWebSocket = false;
         var held = locks.acquire("orders");
         var waiting = Stream.generate(locks.exclusive("orders")::acquireAsync)
                 .limit(120)
                 .toList();
-        cluster.until("all wait", () -> cluster.queue("orders") == 120 && cluster.delayed() >= 99);
-        assertTrue(cluster.delayedMax() <= 100, () -> cluster.delayedMax() + " long polls");
+        cluster.waitUntil("all wait", () -> cluster.queueLength("orders") == 120 && cluster.longPolls() >= 99);
+        assertTrue(cluster.peakLongPolls() <= 100, () -> cluster.peakLongPolls() + " long polls");
         waiting.forEach(future -> future.thenAccept(HeldLock::close));
         held.close();
         CompletableFuture.allOf(waiting.toArray(CompletableFuture<?>[]::new)).get();
     }
 
     @Test
-    void anOversizedRequestIsPlain() throws Exception {
+    void oversizedRequestUsesPlainHttp() throws Exception {
         locks.exclusive("orders").metadata("x".repeat(WebSocket.BATCH_BYTES)).acquire();
-        assertTrue(cluster.asked.get(0).isPlain());
+        assertTrue(cluster.requests.get(0).isPlain());
     }
 
     @Test
-    void aClosedClientClosesItsConnection() throws Exception {
+    void closingClientClosesWebSocket() throws Exception {
         locks.acquire("orders").close();
-        cluster.until("it is connected", () -> !node.port.webSockets.isEmpty());
+        cluster.waitUntil("it is connected", () -> !node.port.webSockets.isEmpty());
         locks.close();
-        cluster.until("it is disconnected", node.port.webSockets::isEmpty);
+        cluster.waitUntil("it is disconnected", node.port.webSockets::isEmpty);
     }
 
     /** The lookup, the reader, the writer and the callback each need a thread after that of the timers. */
     @ParameterizedTest
     @ValueSource(ints = {1, 2, 3})
-    void aShortageOfThreadsOnlyDelaysALock(int available) throws Exception {
+    void acquireRecoversFromThreadExhaustion(int available) throws Exception {
         threadsLeft.set(available);
         var lock = locks.exclusive("orders").acquireAsync();
-        cluster.until("a thread is missing", () -> threadsLeft.get() < 0 || lock.isDone());
+        cluster.waitUntil("a thread is missing", () -> threadsLeft.get() < 0 || lock.isDone());
         threadsLeft.set(Integer.MAX_VALUE);
         lock.get().close();
     }
 
     @Test
-    void aSlotIsNotLostWithItsThread() {
+    void boundedExecutorFreesSlotAfterFailure() {
         var hasThreads = new AtomicBoolean();
-        var slots = new Slots(1, task -> {
+        var executor = new BoundedExecutor(1, task -> {
             if (!hasThreads.get()) {
                 throw new OutOfMemoryError("unable to create native thread");
             }
             task.run();
         });
         var done = new ArrayList<String>();
-        assertThrows(OutOfMemoryError.class, () -> slots.execute(() -> done.add("first")));
+        assertThrows(OutOfMemoryError.class, () -> executor.execute(() -> done.add("first")));
         hasThreads.set(true);
-        assertThrows(ArithmeticException.class, () -> slots.execute(() -> Math.floorMod(1, 0)));
-        slots.execute(() -> done.add("third"));
+        assertThrows(ArithmeticException.class, () -> executor.execute(() -> Math.floorMod(1, 0)));
+        executor.execute(() -> done.add("third"));
         assertEquals(List.of("third"), done);
     }
 }

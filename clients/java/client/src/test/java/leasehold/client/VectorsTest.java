@@ -20,124 +20,126 @@ import org.junit.jupiter.api.TestFactory;
 /** Plays the scripts that all clients share. Their README.md explains the steps. */
 class VectorsTest {
     @TestFactory
-    Stream<DynamicTest> theClientDoesWhatTheScriptsSay() throws IOException {
-        var folder = Path.of("../../../tests/vectors");
-        List<Path> scripts;
-        try (var files = Files.list(folder)) {
-            scripts = files.filter(file -> file.toString().endsWith(".json"))
+    Stream<DynamicTest> holdConformsToSharedVectors() throws IOException {
+        var directory = Path.of("../../../tests/vectors");
+        List<Path> vectors;
+        try (var files = Files.list(directory)) {
+            vectors = files.filter(file -> file.toString().endsWith(".json"))
                     .sorted()
                     .toList();
         }
-        assertFalse(scripts.isEmpty(), "there are no scripts in " + folder);
-        return scripts.stream()
-                .map(script -> DynamicTest.dynamicTest(script.getFileName().toString(), () -> play(script)));
+        assertFalse(vectors.isEmpty(), "there are no scripts in " + directory);
+        return vectors.stream()
+                .map(vector -> DynamicTest.dynamicTest(vector.getFileName().toString(), () -> run(vector)));
     }
 
-    private static void play(Path script) throws IOException {
-        var player = new Player();
-        for (var step : (List<?>) object(Json.read(Files.readString(script))).get("steps")) {
+    private static void run(Path vector) throws IOException {
+        var runner = new Runner();
+        for (var step : (List<?>) asObject(Json.read(Files.readString(vector))).get("steps")) {
             try {
-                object(step).forEach((what, how) -> player.play(what, how));
+                asObject(step).forEach((stepName, arguments) -> runner.run(stepName, arguments));
             } catch (AssertionError error) {
                 throw new AssertionError(step + ": " + error.getMessage(), error);
             }
         }
-        assertEquals(List.of(), player.sent, "it also sends");
+        assertEquals(List.of(), runner.unmatched, "it also sends");
     }
 
     @SuppressWarnings("unchecked")
-    private static Map<String, Object> object(Object json) {
+    private static Map<String, Object> asObject(Object json) {
         return (Map<String, Object>) json;
     }
 
-    private static final class Player {
+    private static final class Runner {
         private long monotonic = 1_000_000;
         private long wall = 2_000_000;
         private final Clock clock = new Clock(() -> MILLISECONDS.toNanos(monotonic), () -> MILLISECONDS.toNanos(wall));
         private Hold hold;
         /** What no `sends` has named yet. */
-        private final List<Hold.Request> sent = new ArrayList<>();
+        private final List<Hold.Request> unmatched = new ArrayList<>();
 
-        private final List<Hold.Request> asked = new ArrayList<>();
+        private final List<Hold.Request> matched = new ArrayList<>();
         private final List<Hold.Request> unanswered = new ArrayList<>();
 
-        void play(String what, Object how) {
-            switch (what) {
+        void run(String stepName, Object arguments) {
+            switch (stepName) {
                 case "sends" -> {
-                    compareRequest(object(how));
+                    assertRequest(asObject(arguments));
                     return;
                 }
                 case "is" -> {
-                    compareState(object(how));
+                    assertState(asObject(arguments));
                     return;
                 }
-                default -> assertEquals(List.of(), sent, "it also sends");
+                default -> assertEquals(List.of(), unmatched, "it also sends");
             }
-            switch (what) {
-                case "start" -> start(object(how));
-                case "answers" -> answer(object(how));
+            switch (stepName) {
+                case "start" -> start(asObject(arguments));
+                case "answers" -> respond(asObject(arguments));
                 case "clock" -> {
-                    monotonic += (long) object(how).get("monotonic_ms");
-                    wall += (long) object(how).get("wall_ms");
+                    monotonic += (long) asObject(arguments).get("monotonic_ms");
+                    wall += (long) asObject(arguments).get("wall_ms");
                 }
-                case "linger" -> hold.setMayLinger((boolean) how);
+                case "linger" -> hold.setMayLongPoll((boolean) arguments);
                 case "release" -> hold.release(clock.now());
                 default -> throw new AssertionError("unknown step");
             }
             long now = clock.now();
-            for (var next = hold.next(now); next != null; next = hold.next(now)) {
-                sent.add(next);
+            for (var next = hold.nextRequest(now); next != null; next = hold.nextRequest(now)) {
+                unmatched.add(next);
             }
         }
 
-        private void start(Map<String, Object> how) {
-            var timeout = how.get("timeout_ms");
+        private void start(Map<String, Object> arguments) {
+            var timeout = arguments.get("timeout_ms");
             long now = clock.now();
-            var wish = new Hold.Wish(
-                    Map.of("id", "0123456789abcdef0123456789abcdef", "locks", how.get("locks")),
-                    MILLISECONDS.toNanos((long) how.get("ttl_ms")),
-                    (boolean) how.get("wait"),
+            var spec = new Hold.Spec(
+                    Map.of("id", "0123456789abcdef0123456789abcdef", "locks", arguments.get("locks")),
+                    MILLISECONDS.toNanos((long) arguments.get("ttl_ms")),
+                    (boolean) arguments.get("wait"),
                     timeout == null ? Hold.NEVER : now + MILLISECONDS.toNanos((long) timeout));
-            hold = new Hold(wish, Math.toIntExact((long) how.get("nodes")), now);
+            hold = new Hold(spec, Math.toIntExact((long) arguments.get("nodes")), now);
         }
 
-        private void compareRequest(Map<String, Object> how) {
-            assertFalse(sent.isEmpty(), "it sends nothing");
-            var request = sent.remove(0);
-            asked.add(request);
+        private void assertRequest(Map<String, Object> arguments) {
+            assertFalse(unmatched.isEmpty(), "it sends nothing");
+            var request = unmatched.remove(0);
+            matched.add(request);
             unanswered.add(request);
             var body = new HashMap<String, Object>();
-            var sentBody = object(Json.read(Json.write(request.body())));
-            object(how.get("body")).keySet().forEach(field -> body.put(field, sentBody.get(field)));
-            assertEquals(how, Map.of("node", (long) request.node(), "path", request.path(), "body", body));
+            var sentBody = asObject(Json.read(Json.write(request.body())));
+            asObject(arguments.get("body")).keySet().forEach(field -> body.put(field, sentBody.get(field)));
+            assertEquals(arguments, Map.of("node", (long) request.node(), "path", request.path(), "body", body));
         }
 
-        private void answer(Map<String, Object> how) {
-            var candidates = !how.containsKey("send")
+        private void respond(Map<String, Object> arguments) {
+            var candidates = !arguments.containsKey("send")
                     ? unanswered
-                    : asked.stream()
+                    : matched.stream()
                             .filter(request -> request.body().containsKey("send")
-                                    && how.get("send")
+                                    && arguments
+                                            .get("send")
                                             .equals(((Number) request.body().get("send")).longValue()))
                             .toList();
             var request = candidates.get(candidates.size() - 1);
             unanswered.remove(request);
-            if (how.get("failed") instanceof String why) {
-                hold.failed(request, why, clock.now());
+            if (arguments.get("failed") instanceof String message) {
+                hold.onFailure(request, message, clock.now());
             } else {
-                hold.answered(request, Math.toIntExact((long) how.get("status")), how.get("body"), clock.now());
+                hold.onResponse(
+                        request, Math.toIntExact((long) arguments.get("status")), arguments.get("body"), clock.now());
             }
         }
 
-        private void compareState(Map<String, Object> how) {
+        private void assertState(Map<String, Object> arguments) {
             assertNotNull(hold);
-            var is = new HashMap<String, Object>();
-            is.put("state", hold.state().name().toLowerCase(Locale.ROOT));
-            is.put("left_ms", Math.max(0, Math.round((hold.until() - clock.now()) / 1e6)));
-            is.put("token", hold.tokens().isEmpty() ? null : hold.tokens().get(0));
-            is.put("reason", hold.reason());
-            is.keySet().retainAll(how.keySet());
-            assertEquals(how, is);
+            var actual = new HashMap<String, Object>();
+            actual.put("state", hold.state().name().toLowerCase(Locale.ROOT));
+            actual.put("left_ms", Math.max(0, Math.round((hold.localDeadline() - clock.now()) / 1e6)));
+            actual.put("token", hold.tokens().isEmpty() ? null : hold.tokens().get(0));
+            actual.put("reason", hold.reason());
+            actual.keySet().retainAll(arguments.keySet());
+            assertEquals(arguments, actual);
         }
     }
 }

@@ -28,9 +28,9 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         var request = locks.exclusive(configuration.getName());
-        var most = configuration.getLockAtMostFor();
-        if (most.compareTo(request.ttl()) < 0) {
-            request = request.ttl(most.compareTo(TTL_MIN) < 0 ? TTL_MIN : most);
+        var lockAtMostFor = configuration.getLockAtMostFor();
+        if (lockAtMostFor.compareTo(request.ttl()) < 0) {
+            request = request.ttl(lockAtMostFor.compareTo(TTL_MIN) < 0 ? TTL_MIN : lockAtMostFor);
         }
         long start = System.nanoTime();
         var attempt = request.tryAcquire();

@@ -23,7 +23,7 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
     /** Those that somebody uses. Aggregators have a lock for each group, so the others have to go. */
     private final Map<String, Entry> entries = new HashMap<>();
 
-    private final ReferenceQueue<RegistryLock> unused = new ReferenceQueue<>();
+    private final ReferenceQueue<RegistryLock> collected = new ReferenceQueue<>();
     /** Those that are locked stay, because code may obtain one again to unlock it. */
     private final Set<RegistryLock> locked = new HashSet<>();
 
@@ -43,15 +43,15 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
         if (!(lockKey instanceof CharSequence || lockKey instanceof Number || lockKey instanceof UUID)) {
             throw new IllegalArgumentException("a lock key must be a string, a number or a UUID, not " + lockKey);
         }
-        for (var gone = (Entry) unused.poll(); gone != null; gone = (Entry) unused.poll()) {
-            entries.remove(gone.name, gone);
+        for (var stale = (Entry) collected.poll(); stale != null; stale = (Entry) collected.poll()) {
+            entries.remove(stale.name, stale);
         }
         var name = prefix + lockKey;
         var entry = entries.get(name);
         var lock = entry == null ? null : entry.get();
         if (lock == null) {
             lock = new RegistryLock(this, locks.exclusive(name));
-            entries.put(name, new Entry(name, lock, unused));
+            entries.put(name, new Entry(name, lock, collected));
         }
         return lock;
     }
@@ -67,8 +67,8 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
     private static final class Entry extends WeakReference<RegistryLock> {
         private final String name;
 
-        Entry(String name, RegistryLock lock, ReferenceQueue<RegistryLock> unused) {
-            super(lock, unused);
+        Entry(String name, RegistryLock lock, ReferenceQueue<RegistryLock> collected) {
+            super(lock, collected);
             this.name = name;
         }
     }

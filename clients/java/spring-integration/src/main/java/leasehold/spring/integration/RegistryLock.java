@@ -11,21 +11,21 @@ import leasehold.client.LockRequest;
 
 /** A lock of the cluster for one thread at a time, which may lock it several times. */
 final class RegistryLock implements Lock {
-    private interface Acquire {
+    private interface Acquirer {
         /** Returns null if others hold the lock. */
         HeldLock get() throws InterruptedException;
     }
 
-    private record Lost(HeldLock lock, Thread thread) {}
+    private record LostLock(HeldLock lock, Thread thread) {}
 
     private final LeaseholdLockRegistry registry;
     private final LockRequest request;
     /** Decides between the threads of this program, and counts how often the holder has locked. */
-    private final ReentrantLock local = new ReentrantLock();
+    private final ReentrantLock localLock = new ReentrantLock();
     /** Guarded by the local lock, as is the next one for its thread. */
     private HeldLock held;
     /** What a thread has lost and not unlocked yet. */
-    private volatile Lost lost;
+    private volatile LostLock lost;
 
     RegistryLock(LeaseholdLockRegistry registry, LockRequest request) {
         this.registry = registry;
@@ -34,7 +34,7 @@ final class RegistryLock implements Lock {
 
     @Override
     public void lock() {
-        local.lock();
+        localLock.lock();
         try {
             if (!enter(request::acquireUninterruptibly)) {
                 lost.lock().check();
@@ -46,7 +46,7 @@ final class RegistryLock implements Lock {
 
     @Override
     public void lockInterruptibly() throws InterruptedException {
-        local.lockInterruptibly();
+        localLock.lockInterruptibly();
         if (!enter(request::acquire)) {
             lost.lock().check();
         }
@@ -55,7 +55,7 @@ final class RegistryLock implements Lock {
     @Override
     public boolean tryLock() {
         try {
-            return local.tryLock() && enter(() -> lockOf(request.tryAcquire()));
+            return localLock.tryLock() && enter(() -> lockOrNull(request.tryAcquire()));
         } catch (InterruptedException impossible) {
             throw new AssertionError(impossible);
         }
@@ -63,32 +63,32 @@ final class RegistryLock implements Lock {
 
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-        long end = System.nanoTime() + unit.toNanos(time);
-        return local.tryLock(time, unit)
-                && enter(() -> lockOf(request.tryAcquire(Duration.ofNanos(end - System.nanoTime()))));
+        long deadline = System.nanoTime() + unit.toNanos(time);
+        return localLock.tryLock(time, unit)
+                && enter(() -> lockOrNull(request.tryAcquire(Duration.ofNanos(deadline - System.nanoTime()))));
     }
 
     @Override
     public void unlock() {
-        if (!local.isHeldByCurrentThread()) {
-            var mine = lost;
-            if (mine != null && mine.thread() == Thread.currentThread()) {
+        if (!localLock.isHeldByCurrentThread()) {
+            var lostLock = lost;
+            if (lostLock != null && lostLock.thread() == Thread.currentThread()) {
                 lost = null;
-                mine.lock().check(); // It throws.
+                lostLock.lock().check(); // It throws.
             }
             throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
         }
-        if (local.getHoldCount() > 1) {
-            local.unlock();
+        if (localLock.getHoldCount() > 1) {
+            localLock.unlock();
             return;
         }
-        var mine = held;
+        var heldLock = held;
         held = null;
         registry.setLocked(this, false);
         try {
-            mine.close();
+            heldLock.close();
         } finally {
-            local.unlock();
+            localLock.unlock();
         }
     }
 
@@ -99,13 +99,13 @@ final class RegistryLock implements Lock {
     }
 
     /** Acquires the lock of the cluster for a thread that has the local one, or else takes that from it. */
-    private boolean enter(Acquire acquire) throws InterruptedException {
+    private boolean enter(Acquirer acquirer) throws InterruptedException {
         if (held == null) {
             try {
-                held = acquire.get();
+                held = acquirer.get();
             } finally {
                 if (held == null) {
-                    local.unlock();
+                    localLock.unlock();
                 }
             }
             if (held != null) {
@@ -118,16 +118,16 @@ final class RegistryLock implements Lock {
             return true;
         }
         // Leader elections lock again and again to see whether they still lead. The next time starts anew.
-        lost = new Lost(held, Thread.currentThread());
+        lost = new LostLock(held, Thread.currentThread());
         held = null;
         registry.setLocked(this, false);
-        while (local.isHeldByCurrentThread()) {
-            local.unlock();
+        while (localLock.isHeldByCurrentThread()) {
+            localLock.unlock();
         }
         return false;
     }
 
-    private static HeldLock lockOf(Attempt attempt) {
+    private static HeldLock lockOrNull(Attempt attempt) {
         return attempt.isAcquired() ? attempt.lock() : null;
     }
 }

@@ -20,18 +20,18 @@ class LockProviderTest {
     private final LeaseholdLockProvider provider = new LeaseholdLockProvider(locks);
 
     @AfterEach
-    void stop() {
+    void tearDown() {
         locks.close();
         cluster.close();
     }
 
-    private static LockConfiguration report(Duration most, Duration least) {
-        return new LockConfiguration(Instant.now(), "report", most, least);
+    private static LockConfiguration reportConfiguration(Duration lockAtMostFor, Duration lockAtLeastFor) {
+        return new LockConfiguration(Instant.now(), "report", lockAtMostFor, lockAtLeastFor);
     }
 
     @Test
-    void aLockIsForOneTaskAtATime() {
-        var configuration = report(Duration.ofHours(3), Duration.ZERO);
+    void lockIsExclusiveUntilUnlocked() {
+        var configuration = reportConfiguration(Duration.ofHours(3), Duration.ZERO);
         var lock = provider.lock(configuration).orElseThrow();
         assertTrue(provider.lock(configuration).isEmpty());
         lock.unlock();
@@ -39,27 +39,27 @@ class LockProviderTest {
     }
 
     @Test
-    void afterACrashTheLockIsFreeLongBeforeLockAtMostFor() {
-        provider.lock(report(Duration.ofHours(3), Duration.ZERO)).orElseThrow();
-        assertEquals(30_000L, cluster.asked.get(0).body().get("ttl_ms"));
+    void longLockAtMostForDoesNotExtendTtl() {
+        provider.lock(reportConfiguration(Duration.ofHours(3), Duration.ZERO)).orElseThrow();
+        assertEquals(30_000L, cluster.requests.get(0).body().get("ttl_ms"));
     }
 
     @Test
-    void aShortTaskKeepsItsLockForLockAtLeastFor() {
-        var configuration = report(Duration.ofHours(3), Duration.ofMinutes(5));
+    void shortTaskKeepsLockForLockAtLeastFor() {
+        var configuration = reportConfiguration(Duration.ofHours(3), Duration.ofMinutes(5));
         provider.lock(configuration).orElseThrow().unlock();
         assertTrue(provider.lock(configuration).isEmpty());
-        long ttl = (Long) cluster.asked.get(1).body().get("ttl_ms");
+        long ttl = (Long) cluster.requests.get(1).body().get("ttl_ms");
         assertTrue(ttl > 200_000 && ttl <= 300_000, () -> "ttl_ms: " + ttl);
     }
 
     @Test
-    void aTaskCanExtendItsLock() {
-        var configuration = report(Duration.ofMinutes(1), Duration.ZERO);
+    void taskCanExtendLock() {
+        var configuration = reportConfiguration(Duration.ofMinutes(1), Duration.ZERO);
         var lock = provider.lock(configuration).orElseThrow();
         var extended = lock.extend(Duration.ofMinutes(2), Duration.ZERO).orElseThrow();
         assertTrue(provider.lock(configuration).isEmpty());
         extended.unlock();
-        assertEquals(0, cluster.holder("report"));
+        assertEquals(0, cluster.holderToken("report"));
     }
 }

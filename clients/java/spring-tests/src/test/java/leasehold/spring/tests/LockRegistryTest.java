@@ -29,13 +29,13 @@ class LockRegistryTest {
     private final LeaseholdLockRegistry registry = new LeaseholdLockRegistry(locks, "app/");
 
     @AfterEach
-    void stop() {
+    void tearDown() {
         locks.close();
         cluster.close();
     }
 
     @Test
-    void aThreadMayLockAgain() throws Exception {
+    void lockIsReentrant() throws Exception {
         var lock = registry.obtain("group");
         lock.lock();
         assertTrue(lock.tryLock());
@@ -43,39 +43,39 @@ class LockRegistryTest {
         assertFalse(CompletableFuture.supplyAsync(lock::tryLock).get());
         assertFalse(locks.tryAcquire("app/group").isAcquired());
         lock.unlock();
-        assertTrue(cluster.holder("app/group") > 0);
+        assertTrue(cluster.holderToken("app/group") > 0);
         lock.unlock();
-        assertEquals(0, cluster.holder("app/group"));
+        assertEquals(0, cluster.holderToken("app/group"));
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
     }
 
     @Test
-    void workRunsUnderALock() throws Exception {
-        long token = registry.executeLocked("group", Duration.ofSeconds(5), () -> cluster.holder("app/group"));
+    void executeLockedHoldsLockDuringTask() throws Exception {
+        long token = registry.executeLocked("group", Duration.ofSeconds(5), () -> cluster.holderToken("app/group"));
         assertTrue(token > 0);
-        assertEquals(0, cluster.holder("app/group"));
+        assertEquals(0, cluster.holderToken("app/group"));
     }
 
     @Test
-    void aLossIsThrownByTheNextCall() throws Exception {
+    void unlockAfterLossThrows() throws Exception {
         var lock = registry.obtain("group");
         lock.lock();
-        var again = locks.exclusive("app/group").acquireAsync();
-        cluster.until("another client waits", () -> cluster.queue("app/group") == 1);
-        cluster.force("app/group", "");
-        again.get();
+        var waiter = locks.exclusive("app/group").acquireAsync();
+        cluster.waitUntil("another client waits", () -> cluster.queueLength("app/group") == 1);
+        cluster.forceRelease("app/group", "");
+        waiter.get();
         assertThrows(LockLostException.class, lock::unlock);
         lock.tryLock(0, TimeUnit.SECONDS);
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
-        again.get().close();
+        waiter.get().close();
         lock.lock();
-        cluster.force("app/group", "");
-        cluster.until("the loss", () -> !lock.tryLock());
+        cluster.forceRelease("app/group", "");
+        cluster.waitUntil("the loss", () -> !lock.tryLock());
         assertThrows(LockLostException.class, lock::unlock);
     }
 
     @Test
-    void aLeaderIsRevokedWhenItLosesItsLockAndMayLeadAgain() throws Exception {
+    void leaderIsRevokedOnLossAndReelected() throws Exception {
         List<String> events = new CopyOnWriteArrayList<>();
         var candidate = new DefaultCandidate("me", "leader") {
             @Override
@@ -92,11 +92,11 @@ class LockRegistryTest {
         initiator.setHeartBeatMillis(50);
         initiator.setBusyWaitMillis(10);
         initiator.start();
-        cluster.until("it leads", () -> events.size() == 1);
-        cluster.force("app/leader", "");
-        cluster.until("it leads again", () -> events.size() == 3);
+        cluster.waitUntil("it leads", () -> events.size() == 1);
+        cluster.forceRelease("app/leader", "");
+        cluster.waitUntil("it leads again", () -> events.size() == 3);
         initiator.stop();
-        cluster.until("it has resigned", () -> events.size() == 4 && cluster.holder("app/leader") == 0);
+        cluster.waitUntil("it has resigned", () -> events.size() == 4 && cluster.holderToken("app/leader") == 0);
         assertEquals(List.of("granted", "revoked", "granted", "revoked"), events);
     }
 }

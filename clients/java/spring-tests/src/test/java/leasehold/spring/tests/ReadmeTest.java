@@ -20,13 +20,13 @@ import org.junit.jupiter.api.io.TempDir;
 /** Each program in Java in the README, and in that of the whole project, compiles as it is. */
 class ReadmeTest {
     @Test
-    void itsProgramsCompile(@TempDir Path classes) throws IOException {
+    void readmeExamplesCompile(@TempDir Path classes) throws IOException {
         var readme = Files.readString(Path.of("../README.md")) + Files.readString(Path.of("../../../README.md"));
         var blocks = Pattern.compile("```java\n(.*?)```", Pattern.DOTALL).matcher(readme);
         List<JavaFileObject> sources = new ArrayList<>();
         while (blocks.find()) {
             var text = blocks.group(1);
-            sources.add(new Source(text.contains("class ") ? text : program(text, sources.size())));
+            sources.add(new Source(text.contains("class ") ? text : wrapInClass(text, sources.size())));
         }
         assertTrue(sources.size() >= 7, () -> "only " + sources.size() + " programs");
         var classPath = System.getProperty("surefire.test.class.path", System.getProperty("java.class.path"));
@@ -39,7 +39,7 @@ class ReadmeTest {
     }
 
     /** Makes a program of some lines that use locks. */
-    private static String program(String lines, int number) {
+    private static String wrapInClass(String lines, int number) {
         var parameter = lines.contains("var locks =") ? "" : "Locks locks";
         return "import java.time.Duration; import java.util.concurrent.locks.Lock; import leasehold.client.Locks;\n"
                 + "class Lines" + number + " { void run(" + parameter + ") throws InterruptedException {\n" + lines

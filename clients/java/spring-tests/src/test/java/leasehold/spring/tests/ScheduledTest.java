@@ -63,26 +63,26 @@ class ScheduledTest {
     private final ConfigurableApplicationContext second = SpringApplication.run(Application.class);
 
     @AfterEach
-    void stop() {
+    void tearDown() {
         first.close();
         second.close();
     }
 
     @Test
-    void aTaskRunsOnceHoweverLongItTakes() throws Exception {
-        CLUSTER.until("the task runs", () -> !EVENTS.isEmpty());
-        long token = CLUSTER.holder("report");
-        long renewals = CLUSTER.asked("/v1/hold");
+    void taskExceedingLockAtMostForDoesNotRunTwice() throws Exception {
+        CLUSTER.waitUntil("the task runs", () -> !EVENTS.isEmpty());
+        long token = CLUSTER.holderToken("report");
+        long renewals = CLUSTER.requestCount("/v1/hold");
         long end = System.nanoTime() + Duration.ofSeconds(5).toNanos();
-        CLUSTER.until("lockAtMostFor is over", () -> System.nanoTime() > end);
+        CLUSTER.waitUntil("lockAtMostFor is over", () -> System.nanoTime() > end);
         assertEquals(List.of("begins"), EVENTS);
-        assertEquals(token, CLUSTER.holder("report"));
-        assertTrue(CLUSTER.asked("/v1/hold") > renewals);
+        assertEquals(token, CLUSTER.holderToken("report"));
+        assertTrue(CLUSTER.requestCount("/v1/hold") > renewals);
 
-        CLUSTER.force("report", "");
+        CLUSTER.forceRelease("report", "");
         // Which of these is first depends on who hears first of the release.
-        CLUSTER.until("the first one stops", () -> EVENTS.contains("interrupted"));
-        CLUSTER.until("another one runs", () -> Collections.frequency(EVENTS, "begins") == 2);
-        assertNotEquals(token, CLUSTER.holder("report"));
+        CLUSTER.waitUntil("the first one stops", () -> EVENTS.contains("interrupted"));
+        CLUSTER.waitUntil("another one runs", () -> Collections.frequency(EVENTS, "begins") == 2);
+        assertNotEquals(token, CLUSTER.holderToken("report"));
     }
 }

@@ -21,8 +21,8 @@ import java.util.concurrent.atomic.AtomicInteger;
  *
  * <p>Tasks must not block or run user code.
  */
-final class Loop {
-    private static final long THREAD_IDLE_S = 10;
+final class EventLoop {
+    private static final long THREAD_KEEP_ALIVE_SECONDS = 10;
     /** A pool thread takes over after this many tasks, so that a caller does not work for others indefinitely. */
     private static final int TASKS_PER_TURN = 256;
 
@@ -34,26 +34,26 @@ final class Loop {
 
     private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
     private final AtomicBoolean isRunning = new AtomicBoolean();
-    private final ScheduledThreadPoolExecutor alarms;
+    private final ScheduledThreadPoolExecutor scheduler;
     private final TreeSet<Timer> timers = new TreeSet<>();
-    private long timerCount;
+    private long nextSequence;
     /** Rings no later than the first timer. It is never postponed, so most timers do not wake its thread. */
     private Future<?> alarm;
 
     private long alarmAt = Hold.NEVER;
 
-    Loop(Clock clock) {
-        this(clock, daemons());
+    EventLoop(Clock clock) {
+        this(clock, daemonThreadFactory());
     }
 
-    Loop(Clock clock, ThreadFactory factory) {
+    EventLoop(Clock clock, ThreadFactory factory) {
         this.clock = clock;
-        threads =
-                new ThreadPoolExecutor(0, Integer.MAX_VALUE, THREAD_IDLE_S, SECONDS, new SynchronousQueue<>(), factory);
-        alarms = new ScheduledThreadPoolExecutor(1, factory);
-        alarms.setKeepAliveTime(THREAD_IDLE_S, SECONDS);
-        alarms.allowCoreThreadTimeOut(true);
-        alarms.setRemoveOnCancelPolicy(true);
+        threads = new ThreadPoolExecutor(
+                0, Integer.MAX_VALUE, THREAD_KEEP_ALIVE_SECONDS, SECONDS, new SynchronousQueue<>(), factory);
+        scheduler = new ScheduledThreadPoolExecutor(1, factory);
+        scheduler.setKeepAliveTime(THREAD_KEEP_ALIVE_SECONDS, SECONDS);
+        scheduler.allowCoreThreadTimeOut(true);
+        scheduler.setRemoveOnCancelPolicy(true);
     }
 
     /** Submits a task from any thread. If the loop is busy, this returns before the task has run. */
@@ -71,10 +71,10 @@ final class Loop {
 
     /** Starts the thread of the timers if necessary. Throws an {@link OutOfMemoryError} if the JVM cannot. */
     void startTimerThread() {
-        alarms.prestartCoreThread();
+        scheduler.prestartCoreThread();
     }
 
-    Timer timer(Runnable task) {
+    Timer newTimer(Runnable task) {
         return new Timer(task);
     }
 
@@ -96,26 +96,26 @@ final class Loop {
         return true;
     }
 
-    private void ring() {
+    private void runDueTimers() {
         alarmAt = -Hold.NEVER; // The timers that are set below share one new alarm.
         long now = clock.now();
-        long setBefore = timerCount;
-        while (!timers.isEmpty() && timers.first().at <= now && timers.first().order < setBefore) {
+        long sequenceLimit = nextSequence;
+        while (!timers.isEmpty() && timers.first().dueAt <= now && timers.first().sequence < sequenceLimit) {
             var due = timers.first();
             due.cancel();
             runLogged(due.task);
         }
         alarmAt = Hold.NEVER;
         if (!timers.isEmpty()) {
-            advanceAlarm(timers.first().at);
+            advanceAlarm(timers.first().dueAt);
         }
     }
 
-    private void advanceAlarm(long at) {
-        if (at < alarmAt) {
+    private void advanceAlarm(long dueAt) {
+        if (dueAt < alarmAt) {
             var replaced = alarm;
-            alarm = alarms.schedule(() -> run(this::ring), at - clock.now(), NANOSECONDS);
-            alarmAt = at;
+            alarm = scheduler.schedule(() -> run(this::runDueTimers), dueAt - clock.now(), NANOSECONDS);
+            alarmAt = dueAt;
             if (replaced != null) {
                 replaced.cancel(false);
             }
@@ -125,17 +125,17 @@ final class Loop {
     private static void runLogged(Runnable task) {
         try {
             task.run();
-        } catch (RuntimeException | Error problem) {
-            LOGGER.log(System.Logger.Level.ERROR, "a background task failed: locks might not be renewed", problem);
+        } catch (RuntimeException | Error error) {
+            LOGGER.log(System.Logger.Level.ERROR, "a background task failed: locks might not be renewed", error);
         }
     }
 
-    private static ThreadFactory daemons() {
+    private static ThreadFactory daemonThreadFactory() {
         var count = new AtomicInteger();
         return task -> {
             var thread = new Thread(null, task, "leasehold-" + count.incrementAndGet(), 0, false);
             thread.setDaemon(true);
-            thread.setContextClassLoader(Loop.class.getClassLoader());
+            thread.setContextClassLoader(EventLoop.class.getClassLoader());
             return thread;
         };
     }
@@ -143,8 +143,8 @@ final class Loop {
     /** Runs a task on the loop at a time of its {@link Clock}. Confined to the loop. */
     final class Timer implements Comparable<Timer> {
         private final Runnable task;
-        private long at;
-        private long order;
+        private long dueAt;
+        private long sequence;
         private boolean isSet;
 
         private Timer(Runnable task) {
@@ -158,8 +158,8 @@ final class Loop {
         /** Replaces the previous time, if any. */
         void setAt(long time) {
             cancel();
-            at = time;
-            order = timerCount++;
+            dueAt = time;
+            sequence = nextSequence++;
             isSet = timers.add(this);
             advanceAlarm(time);
         }
@@ -177,7 +177,7 @@ final class Loop {
 
         @Override
         public int compareTo(Timer other) {
-            return at != other.at ? Long.compare(at, other.at) : Long.compare(order, other.order);
+            return dueAt != other.dueAt ? Long.compare(dueAt, other.dueAt) : Long.compare(sequence, other.sequence);
         }
     }
 }

@@ -10,46 +10,47 @@ import java.util.Set;
  * <p>Threads go on while it does. So work that can be interrupted is, and a lock is kept until its holder has closed it or
  * cannot go on, for as long as the grace period lasts.
  */
-final class Shutdown implements Runnable {
-    private static final long LOOK_MS = 20;
-    private static final Set<String> SPRING = Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
+final class GracefulShutdown implements Runnable {
+    private static final long POLL_INTERVAL_MS = 20;
+    private static final Set<String> SPRING_HOOK_NAMES =
+            Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
 
     private final Engine engine;
-    private final Duration grace;
+    private final Duration gracePeriod;
 
-    Shutdown(Engine engine, Duration grace) {
+    GracefulShutdown(Engine engine, Duration gracePeriod) {
         this.engine = engine;
-        this.grace = grace;
+        this.gracePeriod = gracePeriod;
     }
 
     @Override
     public void run() {
         try {
-            awaitSpring();
+            awaitSpringHooks();
             engine.shutDown();
-            engine.holds().forEach(Keeper::interruptWork);
-            long end = System.nanoTime() + Clock.nanos(grace);
-            while (System.nanoTime() - end < 0 && engine.holds().stream().anyMatch(Shutdown::isInUse)) {
-                Thread.sleep(LOOK_MS);
+            engine.holds().forEach(HoldDriver::interruptWork);
+            long deadline = System.nanoTime() + Clock.clampedNanos(gracePeriod);
+            while (System.nanoTime() - deadline < 0 && engine.holds().stream().anyMatch(GracefulShutdown::isInUse)) {
+                Thread.sleep(POLL_INTERVAL_MS);
             }
-        } catch (InterruptedException hurry) {
+        } catch (InterruptedException interrupted) {
             // Nobody interrupts this thread, unless it is to end soon.
         }
         engine.close();
     }
 
     /** Spring has a hook, too. It lets the work of an application end, which may need locks, and then closes this client. */
-    private static void awaitSpring() throws InterruptedException {
-        Thread.sleep(LOOK_MS); // All hooks start at the same time.
+    private static void awaitSpringHooks() throws InterruptedException {
+        Thread.sleep(POLL_INTERVAL_MS); // All hooks start at the same time.
         for (var thread : Thread.getAllStackTraces().keySet()) {
-            if (SPRING.contains(thread.getName())) {
+            if (SPRING_HOOK_NAMES.contains(thread.getName())) {
                 thread.join();
             }
         }
     }
 
-    private static boolean isInUse(Keeper hold) {
-        return hold.isInUse() && !(hold.holder() != null && hasEnded(hold.holder()));
+    private static boolean isInUse(HoldDriver hold) {
+        return hold.isInUse() && !(hold.holderThread() != null && hasEnded(hold.holderThread()));
     }
 
     /** Whether a thread has ended, or waits in {@code System.exit} for the end of this hook. */

@@ -10,11 +10,11 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
 @Timeout(value = 60, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
-class LoopTest {
-    private final Loop loop = new Loop(new Clock());
+class EventLoopTest {
+    private final EventLoop loop = new EventLoop(new Clock());
 
     @Test
-    void aCallerReturnsFromALoopThatNeverGoesIdle() throws Exception {
+    void runReturnsEvenIfLoopNeverGoesIdle() throws Exception {
         var returned = new CompletableFuture<Void>();
         var ended = new CompletableFuture<Void>();
         loop.run(new Runnable() {
@@ -28,16 +28,16 @@ class LoopTest {
     }
 
     @Test
-    void timersRunInTheOrderOfTheirLatestTimes() throws Exception {
+    void timersFireInOrderAfterRescheduleAndCancel() throws Exception {
         var order = new ArrayList<String>();
         var ended = new CompletableFuture<Void>();
         loop.run(() -> {
-            var moved = loop.timer(() -> order.add("moved"));
-            var cancelled = loop.timer(() -> order.add("cancelled"));
+            var moved = loop.newTimer(() -> order.add("moved"));
+            var cancelled = loop.newTimer(() -> order.add("cancelled"));
             moved.setAt(Hold.NEVER / 2);
             cancelled.setAt(0);
-            loop.timer(() -> ended.complete(null)).setAt(3);
-            loop.timer(() -> order.add("first")).setAt(1);
+            loop.newTimer(() -> ended.complete(null)).setAt(3);
+            loop.newTimer(() -> order.add("first")).setAt(1);
             moved.setAt(2);
             cancelled.cancel();
         });
@@ -46,8 +46,8 @@ class LoopTest {
     }
 
     @Test
-    void callbacksThatBlockDoNotDelayEachOther() throws Exception {
-        var callbacks = new Callbacks(loop);
+    void blockingCallbacksRunConcurrently() throws Exception {
+        var callbacks = new CallbackExecutor(loop);
         var all = new Phaser(21);
         for (int task = 0; task < 20; task++) {
             callbacks.execute(all::arriveAndAwaitAdvance);

@@ -3,17 +3,17 @@ package leasehold.client;
 import java.util.concurrent.TimeUnit;
 
 /** Which node is asked next, and after which pause. */
-final class Route {
-    static final long PAUSE_MIN = TimeUnit.MILLISECONDS.toNanos(50);
+final class NodeRotation {
+    static final long BACKOFF_MIN = TimeUnit.MILLISECONDS.toNanos(50);
 
-    private final int nodes;
+    private final int nodeCount;
     private int node;
     private int failures;
-    private boolean isProven;
+    private boolean isResponsive;
     private long failingSince = Hold.NEVER;
 
-    Route(int nodes) {
-        this.nodes = nodes;
+    NodeRotation(int nodeCount) {
+        this.nodeCount = nodeCount;
     }
 
     int node() {
@@ -21,8 +21,8 @@ final class Route {
     }
 
     /** Whether the node has answered the last request, so that it may be asked to delay an answer. */
-    boolean isProven() {
-        return isProven;
+    boolean isResponsive() {
+        return isResponsive;
     }
 
     /** Since when no node has answered. */
@@ -31,36 +31,36 @@ final class Route {
     }
 
     /** Whether every node has failed since the last response. */
-    boolean hasFailedEverywhere() {
-        return failures >= nodes;
+    boolean hasEveryNodeFailed() {
+        return failures >= nodeCount;
     }
 
     /** The node's connection was closed, so the node must respond again before it gets a long poll. */
-    void reconnect() {
-        isProven = false;
+    void recordDisconnect() {
+        isResponsive = false;
     }
 
-    void answered(int by) {
-        node = by;
-        isProven = true;
+    void recordResponse(int index) {
+        node = index;
+        isResponsive = true;
         failures = 0;
         failingSince = Hold.NEVER;
     }
 
     /** Returns how long to pause. There is a pause only after each round through all nodes, twice as long each time. */
-    long failed(int by, long now, long pauseMax) {
-        if (by == node) { // Otherwise another one has answered late.
-            node = (by + 1) % nodes;
+    long recordFailure(int index, long now, long backoffMax) {
+        if (index == node) { // Otherwise another one has answered late.
+            node = (index + 1) % nodeCount;
         }
-        isProven = false;
+        isResponsive = false;
         failingSince = Math.min(failingSince, now);
         failures++;
-        int rounds = failures / nodes;
-        return failures % nodes == 0 ? Math.min(PAUSE_MIN << Math.min(rounds - 1, 10), pauseMax) : 0;
+        int rounds = failures / nodeCount;
+        return failures % nodeCount == 0 ? Math.min(BACKOFF_MIN << Math.min(rounds - 1, 10), backoffMax) : 0;
     }
 
     /** The next request is about something else, and no pause is due for it. */
-    void restart() {
+    void resetBackoff() {
         failures = 0;
     }
 }

@@ -5,24 +5,24 @@ import java.util.Queue;
 import java.util.concurrent.Executor;
 
 /** Runs a limited number of tasks concurrently, and queues the others. */
-final class Slots implements Executor {
+final class BoundedExecutor implements Executor {
     private final Executor executor;
     private final Queue<Runnable> queue = new ArrayDeque<>();
-    private int free;
+    private int freeSlots;
 
-    Slots(int count, Executor executor) {
-        free = count;
+    BoundedExecutor(int count, Executor executor) {
+        freeSlots = count;
         this.executor = executor;
     }
 
     @Override
     public void execute(Runnable task) {
         synchronized (this) {
-            if (free == 0) {
+            if (freeSlots == 0) {
                 queue.add(task);
                 return;
             }
-            free--;
+            freeSlots--;
         }
         try {
             executor.execute(() -> runAll(task));
@@ -37,20 +37,20 @@ final class Slots implements Executor {
             for (var task = first; task != null; task = next()) {
                 task.run();
             }
-        } catch (RuntimeException | Error problem) {
+        } catch (RuntimeException | Error error) {
             releaseSlot();
-            throw problem;
+            throw error;
         }
     }
 
     private synchronized void releaseSlot() {
-        free++;
+        freeSlots++;
     }
 
     private synchronized Runnable next() {
         var task = queue.poll();
         if (task == null) {
-            free++;
+            freeSlots++;
         }
         return task;
     }

@@ -11,18 +11,18 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeoutException;
 
 /** Looks up who holds a lock, after a wait for it has timed out. */
-final class Holders {
-    private static final long TIME_MAX = SECONDS.toNanos(1);
+final class HolderLookup {
+    private static final long TIMEOUT = SECONDS.toNanos(1);
 
-    private Holders() {}
+    private HolderLookup() {}
 
     /** Returns the fields of a refusal for the first lock that is held. If no node answers soon, it returns what is known. */
-    static Map<?, ?> find(Engine engine, String namespace, Keeper waited) {
-        long end = System.nanoTime() + TIME_MAX;
-        waited.awaitOver(TIME_MAX); // Then it does not count as one that waits.
-        for (var name : waited.names()) {
-            var wanted = Map.<String, Object>of("namespace", namespace.isEmpty() ? "default" : namespace, "name", name);
-            var lock = look(engine, wanted, end - System.nanoTime());
+    static Map<?, ?> find(Engine engine, String namespace, HoldDriver driver) {
+        long deadline = System.nanoTime() + TIMEOUT;
+        driver.awaitFinished(TIMEOUT); // Then it does not count as one that waits.
+        for (var name : driver.names()) {
+            var query = Map.<String, Object>of("namespace", namespace.isEmpty() ? "default" : namespace, "name", name);
+            var lock = fetchLock(engine, query, deadline - System.nanoTime());
             if (lock == null) {
                 break;
             }
@@ -32,19 +32,19 @@ final class Holders {
                 return refusal;
             }
         }
-        return waited.status().answer();
+        return driver.status().lastResponse();
     }
 
-    private static Map<?, ?> look(Engine engine, Map<String, Object> wanted, long timeout) {
+    private static Map<?, ?> fetchLock(Engine engine, Map<String, Object> query, long timeout) {
         var result = new CompletableFuture<Map<?, ?>>();
-        var call = new Call(engine.cluster.preferred(), "/v1/lock", wanted, false) {
+        var call = new Call(engine.cluster.preferred(), "/v1/lock", query, false) {
             @Override
             void onResponse(int status, Object response) {
                 result.complete(status == 200 && response instanceof Map<?, ?> lock ? lock : null);
             }
 
             @Override
-            void onFailure(String why, boolean isTransient) {
+            void onFailure(String message, boolean isTransient) {
                 result.complete(null);
             }
         };

@@ -17,15 +17,15 @@ import leasehold.client.Hold.State;
 /**
  * Carries one hold between its rules, the connections and the user.
  *
- * <p>Only tasks of the {@link Loop} change the {@link Hold}. Other code reads the status that they publish, and sets volatile flags
+ * <p>Only tasks of the {@link EventLoop} change the {@link Hold}. Other code reads the status that they publish, and sets volatile flags
  * for the next step.
  */
-final class Keeper {
+final class HoldDriver {
     /** The wait of a program that was away for too long, for example suspended, ends like this. It starts again. */
-    private static final Set<String> AWAY = Set.of("expired", "unknown");
+    private static final Set<String> REQUEUE_REASONS = Set.of("expired", "unknown");
 
     /** When it goes on after an unexpected failure. */
-    private static final long RETRY = SECONDS.toNanos(1);
+    private static final long RETRY_DELAY = SECONDS.toNanos(1);
 
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
@@ -35,29 +35,29 @@ final class Keeper {
     private final long ttl;
     private final boolean waits;
     private final long deadline;
-    private final Thread holder;
+    private final Thread holderThread;
     private final CompletableFuture<Void> settled = new CompletableFuture<>();
-    private final CountDownLatch over = new CountDownLatch(1);
+    private final CountDownLatch finished = new CountDownLatch(1);
     private final CompletableFuture<Loss> loss = new CompletableFuture<>();
-    private final Interrupt interrupt = new Interrupt();
+    private final Interrupter interrupter = new Interrupter();
 
-    private volatile Status status = Status.NEW;
-    private volatile boolean isWanted = true;
+    private volatile HoldStatus status = HoldStatus.INITIAL;
+    private volatile boolean isNeeded = true;
     private volatile boolean isExpired;
     private volatile boolean isAbandoned;
-    private volatile boolean isSilent;
-    private volatile long keptFor;
-    private volatile boolean isConfirmed;
+    private volatile boolean suppressesResult;
+    private volatile long releaseDelay;
+    private volatile boolean isReleaseConfirmed;
 
     // The rest is confined to the loop.
     private final List<HoldCall> calls = new ArrayList<>(2);
-    private final Loop.Timer timer;
+    private final EventLoop.Timer timer;
     private Hold hold;
     /** The index in the cluster of the hold's node 0. */
-    private int first;
-    /** Whether it has, or is queued for, a permit of {@link Engine#starts}. */
+    private int nodeOffset;
+    /** Whether it has, or is queued for, a permit of {@link Engine#startPermits}. */
     private boolean isStarting;
-    /** The state in which it last requested a permit of {@link Engine#longPolls}, or null. */
+    /** The state in which it last requested a permit of {@link Engine#longPollPermits}, or null. */
     private State longPollState;
 
     private boolean isOversized;
@@ -72,21 +72,27 @@ final class Keeper {
      *
      * @param fields those of each request, without the id
      * @param timeout how long to wait: 0 for a try
-     * @param holder the thread that wants the locks, or null if there is none in particular
+     * @param holderThread the thread that wants the locks, or null if there is none in particular
      */
-    Keeper(Engine engine, Map<String, Object> fields, List<String> names, long ttl, long timeout, Thread holder) {
+    HoldDriver(
+            Engine engine,
+            Map<String, Object> fields,
+            List<String> names,
+            long ttl,
+            long timeout,
+            Thread holderThread) {
         this.engine = engine;
         this.fields = fields;
         this.names = names;
         this.ttl = ttl;
-        this.holder = holder;
+        this.holderThread = holderThread;
         waits = timeout > 0;
-        deadline = Math.min(engine.clock.now() + (waits ? timeout : Hold.FIRST_ATTEMPT_MAX), Hold.NEVER);
-        timer = engine.loop.timer(this::step);
-        begin();
+        deadline = Math.min(engine.clock.now() + (waits ? timeout : Hold.FIRST_ATTEMPT_TIMEOUT), Hold.NEVER);
+        timer = engine.loop.newTimer(this::step);
+        createHold();
         if (!engine.add(this, timeout == Hold.NEVER, this::start)) {
-            isSilent = true;
-            over.countDown();
+            suppressesResult = true;
+            finished.countDown();
         }
     }
 
@@ -94,8 +100,8 @@ final class Keeper {
         return names;
     }
 
-    Thread holder() {
-        return holder;
+    Thread holderThread() {
+        return holderThread;
     }
 
     /** Completed once the locks are held or refused, on the loop: whatever depends on it must run elsewhere. */
@@ -116,9 +122,9 @@ final class Keeper {
     }
 
     /** Waits until nothing is left to do, or for this long. An interrupt ends the wait, too. */
-    void awaitOver(long timeout) {
+    void awaitFinished(long timeout) {
         try {
-            over.await(timeout, NANOSECONDS);
+            finished.await(timeout, NANOSECONDS);
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         }
@@ -129,28 +135,28 @@ final class Keeper {
         return loss;
     }
 
-    Interrupt interrupt() {
-        return interrupt;
+    Interrupter interrupter() {
+        return interrupter;
     }
 
     /** Returns how things are by the clock, which the loop may notice later. */
-    Status status() {
+    HoldStatus status() {
         long now = engine.clock.now(); // First, because the locks may be renewed at any moment.
-        var seen = status;
-        if (seen.state() == State.HELD && (isExpired || now >= seen.until())) {
+        var snapshot = status;
+        if (snapshot.state() == State.HELD && (isExpired || now >= snapshot.localDeadline())) {
             if (!isExpired) {
                 isExpired = true; // For good, whatever answer comes later.
                 reportLoss();
                 wake();
             }
-            return seen.as(State.LOST, "expired");
+            return snapshot.withState(State.LOST, "expired");
         }
-        if (isAbandoned && !seen.tokens().isEmpty()) {
-            return seen.as(State.LOST, "released");
+        if (isAbandoned && !snapshot.tokens().isEmpty()) {
+            return snapshot.withState(State.LOST, "released");
         }
-        return !isWanted && (seen.state() == State.WAITING || seen.state() == State.HELD)
-                ? seen.as(State.RELEASED, "released")
-                : seen;
+        return !isNeeded && (snapshot.state() == State.WAITING || snapshot.state() == State.HELD)
+                ? snapshot.withState(State.RELEASED, "released")
+                : snapshot;
     }
 
     boolean isHeld() {
@@ -159,7 +165,7 @@ final class Keeper {
 
     /** Whether the user has the locks, or has not noticed yet that they are about to be released. */
     boolean isInUse() {
-        return isWanted && !isExpired && status.state() == State.HELD;
+        return isNeeded && !isExpired && status.state() == State.HELD;
     }
 
     boolean isWaiting() {
@@ -167,20 +173,20 @@ final class Keeper {
     }
 
     /** Whether the cluster holds nothing for this any more, as a node has confirmed. */
-    boolean isConfirmed() {
-        return isConfirmed;
+    boolean isReleaseConfirmed() {
+        return isReleaseConfirmed;
     }
 
     /** Returns for how long the locks are still held if nothing renews them. */
-    long left() {
-        var seen = status();
-        return seen.state() == State.HELD ? Math.max(seen.until() - engine.clock.now(), 0) : 0;
+    long remaining() {
+        var snapshot = status();
+        return snapshot.state() == State.HELD ? Math.max(snapshot.localDeadline() - engine.clock.now(), 0) : 0;
     }
 
     /** Releases the locks after this time, even if the program has ended by then, or gives up the wait. Returns at once. */
-    void release(long after) {
-        keptFor = after;
-        isWanted = false;
+    void release(long delay) {
+        releaseDelay = delay;
+        isNeeded = false;
         wake();
     }
 
@@ -188,22 +194,22 @@ final class Keeper {
     void releaseInBackground() {
         // Queued before the release becomes visible, so that it precedes any hold that is started because of it.
         engine.loop.run(() -> {
-            if (!hold.isOver()) {
-                backgroundRelease = engine.releases.add(names);
+            if (!hold.isFinished()) {
+                backgroundRelease = engine.pendingReleases.add(names);
             }
         });
         release(0);
     }
 
     /** Leaves the queue, without an exception for the thread that waits. */
-    void leaveSilently() {
-        isSilent = true;
+    void cancelSilently() {
+        suppressesResult = true;
         release(0);
     }
 
     /** Interrupts the work under the locks, if it can be interrupted. They stay held until it has ended. */
     void interruptWork() {
-        if (isInUse() && interrupt.isArmed()) {
+        if (isInUse() && interrupter.isArmed()) {
             isAbandoned = true;
             reportLoss();
         }
@@ -211,7 +217,7 @@ final class Keeper {
 
     /** Takes the locks from a holder that still uses them. */
     void abandon() {
-        if (isWanted) {
+        if (isNeeded) {
             isAbandoned = true;
             release(0);
             if (!status.tokens().isEmpty()) {
@@ -225,14 +231,15 @@ final class Keeper {
         engine.loop.run(this::step);
     }
 
-    private void begin() {
-        var all = new HashMap<>(fields);
-        all.put("id", HexFormat.of().formatHex(Entropy.bytes(16)));
-        hold = new Hold(new Hold.Wish(all, ttl, waits, deadline), engine.cluster.nodes.size(), engine.clock.now());
+    private void createHold() {
+        var requestFields = new HashMap<>(fields);
+        requestFields.put("id", HexFormat.of().formatHex(Entropy.bytes(16)));
+        hold = new Hold(
+                new Hold.Spec(requestFields, ttl, waits, deadline), engine.cluster.nodes.size(), engine.clock.now());
     }
 
     private void start() {
-        earlierReleases = engine.releases.of(names);
+        earlierReleases = engine.pendingReleases.allOf(names);
         if (earlierReleases != null) {
             earlierReleases.thenRun(this::wake);
         }
@@ -241,23 +248,26 @@ final class Keeper {
 
     /** Does what is due, and sets the timer for the next step. */
     private void step() {
-        if (over.getCount() == 0) {
+        if (finished.getCount() == 0) {
             return;
         }
         try {
             advance();
-        } catch (RuntimeException | Error problem) {
-            timer.setAfter(RETRY); // The locks must be renewed even after, for example, a lack of memory.
-            throw problem;
+        } catch (RuntimeException | Error error) {
+            timer.setAfter(RETRY_DELAY); // The locks must be renewed even after, for example, a lack of memory.
+            throw error;
         }
     }
 
     private void advance() {
-        long now = readNotes();
-        if (isWanted && hold.state() == State.LOST && hold.tokens().isEmpty() && AWAY.contains(hold.reason())) {
-            begin();
+        long now = applyUserEvents();
+        if (isNeeded
+                && hold.state() == State.LOST
+                && hold.tokens().isEmpty()
+                && REQUEUE_REASONS.contains(hold.reason())) {
+            createHold();
         }
-        var overdue = hold.overdue(now);
+        var overdue = hold.overdueRequest(now);
         for (var call : calls) {
             if (call.request == overdue) {
                 call.reportLate();
@@ -267,17 +277,17 @@ final class Keeper {
             admit();
         }
         chooseNode();
-        hold.setMayLinger(mayLongPoll());
-        for (var next = hold.next(now); next != null; next = hold.next(now)) {
+        hold.setMayLongPoll(mayLongPoll());
+        for (var next = hold.nextRequest(now); next != null; next = hold.nextRequest(now)) {
             send(next);
         }
-        for (int at = calls.size() - 1; at >= 0; at--) {
-            if (!hold.counts(calls.get(at).request)) {
-                calls.remove(at).cancel();
+        for (int i = calls.size() - 1; i >= 0; i--) {
+            if (!hold.isInFlight(calls.get(i).request)) {
+                calls.remove(i).cancel();
             }
         }
         releasePermits();
-        if (hold.isOver()) {
+        if (hold.isFinished()) {
             timer.cancel();
         } else {
             timer.setAt(hold.wakeAt());
@@ -286,13 +296,13 @@ final class Keeper {
     }
 
     /** Tells the hold what the user has seen and wants. Returns the time. */
-    private long readNotes() {
+    private long applyUserEvents() {
         long now = engine.clock.now();
         if (isExpired) {
             hold.expire(now);
-        } else if (!isWanted && keptFor > 0) {
-            hold.releaseAfter(keptFor, now);
-        } else if (!isWanted) {
+        } else if (!isNeeded && releaseDelay > 0) {
+            hold.releaseAfter(releaseDelay, now);
+        } else if (!isNeeded) {
             hold.release(now);
         }
         return now;
@@ -304,7 +314,7 @@ final class Keeper {
         hold.setAwaitingRelease(isAwaitingRelease);
         if (!isAwaitingRelease) {
             isStarting = true;
-            hold.setMayBegin(engine.starts.acquire(this));
+            hold.setMayStart(engine.startPermits.acquire(this));
         }
     }
 
@@ -315,50 +325,51 @@ final class Keeper {
     /** A new hold starts at the preferred node. An older one moves to the leader between two requests. */
     private void chooseNode() {
         var cluster = engine.cluster;
-        if (!hold.hasSent() || hold.isNodeProven() && !hold.hasOpenRequests() && cluster.isAtLeader()) {
-            first = Math.floorMod(cluster.preferredIndex() - hold.node(), cluster.nodes.size());
+        if (!hold.hasSent()
+                || hold.isNodeResponsive() && !hold.hasRequestsInFlight() && cluster.isConnectedToLeader()) {
+            nodeOffset = Math.floorMod(cluster.preferredIndex() - hold.node(), cluster.nodes.size());
         }
     }
 
     private Node node(int index) {
-        return engine.cluster.nodes.get((first + index) % engine.cluster.nodes.size());
+        return engine.cluster.nodes.get((nodeOffset + index) % engine.cluster.nodes.size());
     }
 
     /** Only plain long polls need a permit. Held locks get at most half, because theirs merely report a loss sooner. */
     private boolean mayLongPoll() {
         var state = hold.state();
-        if (!hold.isNodeProven() || state != State.WAITING && state != State.HELD) {
+        if (!hold.isNodeResponsive() || state != State.WAITING && state != State.HELD) {
             return true; // The next request is no long poll anyway.
         }
         boolean isMultiplexed = node(hold.node()).isMultiplexed() && !isOversized;
-        if (isMultiplexed && !hold.hasOpenRequests() || state != longPollState) {
-            releaseLongPoll();
+        if (isMultiplexed && !hold.hasRequestsInFlight() || state != longPollState) {
+            releaseLongPollPermit();
         }
         if (isMultiplexed) {
             return true;
         }
         longPollState = state;
         return state == State.WAITING
-                ? engine.longPolls.acquire(this)
-                : engine.longPolls.tryAcquire(this, Engine.LONG_POLLS_MAX / 2);
+                ? engine.longPollPermits.acquire(this)
+                : engine.longPollPermits.tryAcquire(this, Engine.LONG_POLLS_MAX / 2);
     }
 
-    private void releaseLongPoll() {
+    private void releaseLongPollPermit() {
         if (longPollState != null) {
             longPollState = null;
-            engine.longPolls.release(this);
+            engine.longPollPermits.release(this);
         }
     }
 
     private void releasePermits() {
         if (hold.state() != longPollState) {
-            releaseLongPoll();
+            releaseLongPollPermit();
         }
-        if (isStarting && (hold.state() != State.WAITING || !hold.answer().isEmpty())) {
+        if (isStarting && (hold.state() != State.WAITING || !hold.lastResponse().isEmpty())) {
             isStarting = false;
-            engine.starts.release(this);
+            engine.startPermits.release(this);
             if (hold.state() == State.FAILED && hold.reason().equals("unreachable")) {
-                engine.starts.grantAll(); // The others have to report the outage soon, too.
+                engine.startPermits.grantAll(); // The others have to report the outage soon, too.
             }
         }
     }
@@ -371,60 +382,62 @@ final class Keeper {
     }
 
     private void publish() {
-        var problem = hold.failure().isEmpty() ? "" : node(hold.failedNode()) + ": " + hold.failure();
+        var error = hold.failure().isEmpty() ? "" : node(hold.failedNode()) + ": " + hold.failure();
         if (isAwaitingRelease()) {
-            problem = "no node has confirmed the background release that must precede it";
+            error = "no node has confirmed the background release that must precede it";
         }
-        status = new Status(hold.state(), hold.until(), hold.tokens(), hold.reason(), hold.answer(), problem);
+        status = new HoldStatus(
+                hold.state(), hold.localDeadline(), hold.tokens(), hold.reason(), hold.lastResponse(), error);
         if (hold.state() == State.LOST && !hold.tokens().isEmpty() && !isLossReported) {
             isLossReported = true;
             reportLoss();
         }
-        isConfirmed = hold.isConfirmed();
-        if (hold.state() != State.WAITING && (!isSilent || !hold.tokens().isEmpty())) {
+        isReleaseConfirmed = hold.isReleaseConfirmed();
+        if (hold.state() != State.WAITING
+                && (!suppressesResult || !hold.tokens().isEmpty())) {
             settled.complete(null);
         }
-        if (hold.isOver()) {
+        if (hold.isFinished()) {
             if (backgroundRelease != null) {
                 backgroundRelease.complete(null);
             }
             engine.remove(this);
-            over.countDown();
+            finished.countDown();
         }
     }
 
     private void reportLoss() {
-        interrupt.send();
-        engine.callbacks.execute(() -> loss.complete(Report.loss(names, status())));
+        interrupter.trigger();
+        engine.callbacks.execute(() -> loss.complete(Outcomes.toLoss(names, status())));
     }
 
     private final class HoldCall extends Call {
         private final Hold.Request request;
 
         HoldCall(Hold.Request request) {
-            super(node(request.node()), request.path(), request.body(), request.delay() > 0);
+            super(node(request.node()), request.path(), request.body(), request.waitTime() > 0);
             this.request = request;
         }
 
         @Override
         void onResponse(int status, Object response) {
             calls.remove(this);
-            if (hold.answered(request, status, response, readNotes())) {
+            if (hold.onResponse(request, status, response, applyUserEvents())) {
                 engine.cluster.reportSuccess(node);
             } else {
-                carrier.reportInvalid();
+                transport.reportInvalid();
             }
             step();
         }
 
         @Override
-        void onFailure(String why, boolean isTransient) {
+        void onFailure(String message, boolean isTransient) {
             calls.remove(this);
-            LOGGER.log(System.Logger.Level.DEBUG, "{0}: {1}: {2}", names, node, why);
+            LOGGER.log(System.Logger.Level.DEBUG, "{0}: {1}: {2}", names, node, message);
             if (isTransient) {
-                hold.disconnected(request, why, readNotes());
+                hold.onDisconnect(request, message, applyUserEvents());
             } else {
-                hold.failed(request, why, readNotes());
+                hold.onFailure(request, message, applyUserEvents());
             }
             step();
         }

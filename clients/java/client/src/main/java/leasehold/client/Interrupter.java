@@ -1,15 +1,15 @@
 package leasehold.client;
 
 /** Interrupts a thread when a lock is lost, and never after the lock was closed. */
-final class Interrupt {
+final class Interrupter {
     private Thread thread;
-    private boolean isDue;
+    private boolean isTriggered;
     private boolean isSent;
 
     synchronized void arm(Thread target) {
         thread = target;
-        if (isDue) {
-            send();
+        if (isTriggered) {
+            trigger();
         }
     }
 
@@ -17,8 +17,8 @@ final class Interrupt {
         return thread != null;
     }
 
-    synchronized void send() {
-        isDue = true;
+    synchronized void trigger() {
+        isTriggered = true;
         if (thread != null && !isSent) {
             isSent = true;
             thread.interrupt();

@@ -6,18 +6,18 @@ import java.util.Arrays;
 import java.util.List;
 
 /** A plain HTTP request, which occupies a thread and a connection until its response arrives or it is cancelled. */
-final class Exchange implements Call.Carrier {
+final class HttpExchange implements Call.Transport {
     private record Response(int status, Object body) {}
 
     private final Call call;
     private final Node node;
     private final Endpoint endpoint;
     /** The connection that a cancellation closes. Guarded by this. */
-    private Link link;
+    private TcpConnection activeConnection;
 
     private boolean isConnecting;
 
-    private Exchange(Call call, Endpoint endpoint) {
+    private HttpExchange(Call call, Endpoint endpoint) {
         this.call = call;
         this.endpoint = endpoint;
         node = call.node;
@@ -25,26 +25,26 @@ final class Exchange implements Call.Carrier {
 
     /** Call it on the loop. */
     static void start(Call call, Endpoint endpoint) {
-        var exchange = new Exchange(call, endpoint);
-        call.carrier = exchange;
-        call.receivedBefore = endpoint.received;
+        var exchange = new HttpExchange(call, endpoint);
+        call.transport = exchange;
+        call.receivedCountAtSend = endpoint.receivedCount;
         try {
             (call.isLongPoll ? call.node.loop.threads : endpoint.shortRequests).execute(exchange::run);
         } catch (OutOfMemoryError noThread) {
-            call.node.loop.run(() -> call.fail(Problems.NO_THREAD, false));
+            call.node.loop.run(() -> call.fail(ErrorMessages.NO_THREAD, false));
         }
     }
 
     @Override
     public synchronized void cancel(Call cancelled) {
-        if (link != null) {
-            link.close();
+        if (activeConnection != null) {
+            activeConnection.close();
         }
     }
 
     @Override
     public void reportLate(Call late) {
-        if (call.receivedBefore == endpoint.received && call.firstEndpoint == endpoint) {
+        if (call.receivedCountAtSend == endpoint.receivedCount && call.firstEndpoint == endpoint) {
             endpoint.recordPlainFailure();
             node.demote(endpoint);
         }
@@ -62,36 +62,36 @@ final class Exchange implements Call.Carrier {
         try {
             var response = postWithCurrentToken();
             node.loop.run(() -> {
-                endpoint.received++;
-                call.respond(response.status(), response.body());
+                endpoint.receivedCount++;
+                call.complete(response.status(), response.body());
             });
-        } catch (IOException | RuntimeException problem) {
-            node.loop.run(() -> fail(Problems.describe(problem)));
+        } catch (IOException | RuntimeException error) {
+            node.loop.run(() -> fail(ErrorMessages.describe(error)));
         }
     }
 
-    private void fail(String why) {
+    private void fail(String message) {
         if (call.isDone()) {
             return;
         }
         if (isConnecting) {
-            node.reportConnectFailure(endpoint, List.of(call), why);
+            node.reportConnectFailure(endpoint, List.of(call), message);
         } else {
             endpoint.recordPlainFailure();
             node.demote(endpoint);
-            call.fail(why, false);
+            call.fail(message, false);
         }
     }
 
     private Response postWithCurrentToken() throws IOException {
         var secret = node.token.get();
         var response = post(secret);
-        return response.status() == 401 && node.token.isReplaced(secret) ? post(node.token.get()) : response;
+        return response.status() == 401 && node.token.reloadAndCheckChanged(secret) ? post(node.token.get()) : response;
     }
 
     private Response post(String secret) throws IOException {
         var fields = "Content-Type: application/json\r\nContent-Length: " + call.body.length;
-        var head = HttpHead.request("POST", node.address, call.path, secret, fields);
+        var head = HttpHead.encodeRequest("POST", node.address, call.path, secret, fields);
         var request = Arrays.copyOf(head, head.length + call.body.length);
         System.arraycopy(call.body, 0, request, head.length, call.body.length);
 
@@ -103,35 +103,35 @@ final class Exchange implements Call.Carrier {
                 // A healthy node may have closed the idle connection just now.
             }
         }
-        return roundTrip(request, new Link(), true);
+        return roundTrip(request, new TcpConnection(), true);
     }
 
-    private Response roundTrip(byte[] request, Link used, boolean isNew) throws IOException {
+    private Response roundTrip(byte[] request, TcpConnection connection, boolean isNew) throws IOException {
         boolean isReusable = false;
         try {
-            if (!attach(used)) {
+            if (!attach(connection)) {
                 throw new SocketException("cancelled");
             }
             if (isNew) {
                 isConnecting = true;
-                used.connect(node.address, endpoint.ip);
+                connection.connect(node.address, endpoint.ip);
                 isConnecting = false;
             }
-            used.write(request);
-            var head = HttpHead.read(used.in());
-            var body = head.readBody(used.in());
+            connection.write(request);
+            var head = HttpHead.read(connection.in());
+            var body = head.readBody(connection.in());
             isReusable = head.isReusable() && attach(null);
             return new Response(head.status(), Json.readOrNull(body));
         } finally {
-            if (!isReusable || !endpoint.keepIdle(used)) {
-                used.close();
+            if (!isReusable || !endpoint.offerIdle(connection)) {
+                connection.close();
             }
         }
     }
 
     /** Sets the connection that a cancellation closes. Returns false if the request is cancelled already. */
-    private synchronized boolean attach(Link next) {
-        link = next;
+    private synchronized boolean attach(TcpConnection connection) {
+        activeConnection = connection;
         return !call.isDone();
     }
 }

@@ -10,11 +10,11 @@ import java.net.Socket;
 import java.util.concurrent.TimeUnit;
 
 /** A TCP connection, with TLS if the address has it. Any thread may close it at any time, also while it connects. */
-final class Link {
+final class TcpConnection {
     /** Firewalls drop idle connections silently, but none that was used so recently. */
-    static final long IDLE_MAX = TimeUnit.SECONDS.toNanos(15);
+    static final long IDLE_TIMEOUT = TimeUnit.SECONDS.toNanos(15);
 
-    private static final int CONNECT_MS_MAX = 2_500;
+    private static final int CONNECT_TIMEOUT_MS = 2_500;
 
     private final Socket tcp = new Socket();
     private InputStream in;
@@ -22,7 +22,7 @@ final class Link {
 
     void connect(NodeAddress address, InetAddress ip) throws IOException {
         tcp.setTcpNoDelay(true);
-        tcp.connect(new InetSocketAddress(ip, address.port()), CONNECT_MS_MAX);
+        tcp.connect(new InetSocketAddress(ip, address.port()), CONNECT_TIMEOUT_MS);
         var socket = address.tls() == null ? tcp : Tls.handshake(tcp, address);
         in = new BufferedInputStream(socket.getInputStream());
         out = socket.getOutputStream();

@@ -7,37 +7,37 @@ import java.security.cert.CertificateException;
 import javax.net.ssl.SSLException;
 
 /** What is wrong with a node, and what to do about it. */
-final class Problems {
+final class ErrorMessages {
     static final String CLOSED = "connection closed without a response";
     static final String NO_THREAD = "this JVM cannot start a thread or is out of memory";
 
-    private Problems() {}
+    private ErrorMessages() {}
 
-    static String describe(Throwable problem) {
-        if (problem instanceof ConnectException) {
+    static String describe(Throwable error) {
+        if (error instanceof ConnectException) {
             return "connection refused: is the node running? Set LEASEHOLD_HTTP to use another. The HTTP port is "
-                    + NodeAddress.PORT + " by default";
+                    + NodeAddress.DEFAULT_PORT + " by default";
         }
-        if (problem instanceof SocketTimeoutException) {
+        if (error instanceof SocketTimeoutException) {
             return "connection timed out";
         }
-        if (problem instanceof OutOfMemoryError) {
+        if (error instanceof OutOfMemoryError) {
             return NO_THREAD;
         }
-        if (cause(problem, CertPathBuilderException.class) != null) {
+        if (findCause(error, CertPathBuilderException.class) != null) {
             return "untrusted certificate: set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`";
         }
-        var invalid = cause(problem, CertificateException.class);
+        var invalid = findCause(error, CertificateException.class);
         if (invalid != null) {
             return "invalid certificate: " + invalid.getMessage();
         }
-        if (problem instanceof SSLException) {
-            return "TLS failed: " + problem.getMessage();
+        if (error instanceof SSLException) {
+            return "TLS failed: " + error.getMessage();
         }
-        return problem.getMessage() == null ? problem.toString() : problem.getMessage();
+        return error.getMessage() == null ? error.toString() : error.getMessage();
     }
 
-    private static Throwable cause(Throwable problem, Class<? extends Throwable> kind) {
-        return problem == null || kind.isInstance(problem) ? problem : cause(problem.getCause(), kind);
+    private static Throwable findCause(Throwable error, Class<? extends Throwable> type) {
+        return error == null || type.isInstance(error) ? error : findCause(error.getCause(), type);
     }
 }

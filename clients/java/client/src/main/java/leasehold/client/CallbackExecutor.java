@@ -10,17 +10,17 @@ import java.util.concurrent.atomic.AtomicBoolean;
  * Runs user code, which may block. No task waits for another, but only one thread is being added at any time, so a burst of short
  * tasks shares a few threads.
  */
-final class Callbacks implements Executor {
-    private static final long RETRY = TimeUnit.MILLISECONDS.toNanos(100);
+final class CallbackExecutor implements Executor {
+    private static final long RETRY_DELAY = TimeUnit.MILLISECONDS.toNanos(100);
 
-    private final Loop loop;
-    private final Loop.Timer retry;
+    private final EventLoop loop;
+    private final EventLoop.Timer retryTimer;
     private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
     private final AtomicBoolean isAddingThread = new AtomicBoolean();
 
-    Callbacks(Loop loop) {
+    CallbackExecutor(EventLoop loop) {
         this.loop = loop;
-        retry = loop.timer(this::addThread);
+        retryTimer = loop.newTimer(this::addThread);
     }
 
     @Override
@@ -35,7 +35,7 @@ final class Callbacks implements Executor {
                 loop.threads.execute(this::drain);
             } catch (OutOfMemoryError noThread) {
                 isAddingThread.set(false);
-                loop.run(() -> retry.setAfter(RETRY));
+                loop.run(() -> retryTimer.setAfter(RETRY_DELAY));
             }
         }
     }

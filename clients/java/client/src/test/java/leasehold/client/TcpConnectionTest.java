@@ -29,30 +29,30 @@ import org.junit.jupiter.api.io.TempDir;
 
 /** HTTP framing and TLS on one connection. */
 @Timeout(60)
-class LinkTest {
+class TcpConnectionTest {
     private record Response(int status, String body, boolean isReusable) {}
 
     /** Connects to this machine, whatever the name in the address. */
     private static Response post(String text, SSLSocketFactory tls) throws IOException {
         var address = NodeAddress.parseList(text, tls).get(0);
-        var link = new Link();
+        var connection = new TcpConnection();
         try {
-            link.connect(address, InetAddress.getLoopbackAddress());
-            link.write(HttpHead.request("POST", address, "/v1/release", "", "Content-Length: 2"));
-            link.write("{}".getBytes(StandardCharsets.UTF_8));
-            var head = HttpHead.read(link.in());
-            return new Response(head.status(), head.readBody(link.in()), head.isReusable());
+            connection.connect(address, InetAddress.getLoopbackAddress());
+            connection.write(HttpHead.encodeRequest("POST", address, "/v1/release", "", "Content-Length: 2"));
+            connection.write("{}".getBytes(StandardCharsets.UTF_8));
+            var head = HttpHead.read(connection.in());
+            return new Response(head.status(), head.readBody(connection.in()), head.isReusable());
         } finally {
-            link.close();
+            connection.close();
         }
     }
 
-    private static String problem(String address, SSLSocketFactory tls) {
-        return Problems.describe(assertThrows(IOException.class, () -> post(address, tls)));
+    private static String errorMessage(String address, SSLSocketFactory tls) {
+        return ErrorMessages.describe(assertThrows(IOException.class, () -> post(address, tls)));
     }
 
     @Test
-    void responsesAreReadInEveryFraming() throws Exception {
+    void parsesAllResponseFramings() throws Exception {
         var start = "HTTP/1.1 200 OK\r\n";
         var reusable = new Response(200, "{}", true);
         var responses = Map.of(
@@ -71,57 +71,59 @@ class LinkTest {
                 "HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\n{}",
                 new Response(200, "{}", false));
         for (var response : responses.entrySet()) {
-            try (var port = new Port(response.getKey())) {
-                assertEquals(response.getValue(), post(port.address(), null), response.getKey());
+            try (var server = new FixedResponseServer(response.getKey())) {
+                assertEquals(response.getValue(), post(server.address(), null), response.getKey());
             }
         }
     }
 
     @Test
-    void portsOfOthersAreTold() throws Exception {
-        var answers = Map.of(
+    void invalidResponsesProduceDescriptiveErrors() throws Exception {
+        var responses = Map.of(
                 "\0\0\6\4\0\0\0\0\0\r\n\r\n", "the response is not HTTP/1.1",
                 "", "connection closed without a response",
                 "HTTP/1.1 200 OK\r\nContent-Length: 9999999\r\n\r\n", "the response has an invalid length: 9999999");
-        for (var answer : answers.entrySet()) {
-            try (var port = new Port(answer.getKey())) {
-                assertEquals(answer.getValue(), problem(port.address(), null));
+        for (var response : responses.entrySet()) {
+            try (var server = new FixedResponseServer(response.getKey())) {
+                assertEquals(response.getValue(), errorMessage(server.address(), null));
             }
         }
     }
 
     @Test
-    void nodesProveThemselvesByTheCertificateOfTheCluster(@TempDir Path folder) throws Exception {
-        var certificate = folder.resolve("ca.pem");
-        try (var cluster = new FakeCluster(1, identity("node.p12", certificate))) {
+    void nodeCertificateIsVerifiedAgainstClusterCa(@TempDir Path directory) throws Exception {
+        var certificate = directory.resolve("ca.pem");
+        try (var cluster = new FakeCluster(1, serverContext("node.p12", certificate))) {
             // The first encrypted connection of a JVM may take longer than a lock waits for an answer.
             assertEquals(
-                    200, post(cluster.addresses()[0], Tls.trust(certificate)).status());
+                    200,
+                    post(cluster.addresses()[0], Tls.socketFactoryTrusting(certificate))
+                            .status());
             var locks = new Locks.Builder(Map.of("LEASEHOLD_TLS_CA", certificate.toString()))
                     .nodes(cluster.addresses())
                     .build();
             locks.acquire("orders").close();
             assertEquals(
                     "untrusted certificate: set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`",
-                    problem("https://" + cluster.addresses()[0], null));
+                    errorMessage("https://" + cluster.addresses()[0], null));
         }
-        try (var other = new FakeCluster(1, identity("elsewhere.p12", certificate))) {
+        try (var other = new FakeCluster(1, serverContext("elsewhere.p12", certificate))) {
             assertEquals(
                     "invalid certificate: No subject alternative names matching IP address 127.0.0.1 found",
-                    problem(other.addresses()[0], Tls.trust(certificate)));
+                    errorMessage(other.addresses()[0], Tls.socketFactoryTrusting(certificate)));
         }
     }
 
     @Test
-    void hostNamesAreVerifiedInEveryForm(@TempDir Path directory) throws Exception {
+    void nonStandardHostNamesAreVerified(@TempDir Path directory) throws Exception {
         var certificate = directory.resolve("ca.pem");
-        try (var cluster = new FakeCluster(1, identity("names.p12", certificate))) {
-            var tls = Tls.trust(certificate);
+        try (var cluster = new FakeCluster(1, serverContext("names.p12", certificate))) {
+            var tls = Tls.socketFactoryTrusting(certificate);
             var port = ":" + cluster.nodes.get(0).port.number();
             for (var name : List.of("locks", "LOCKS.", "a.example.test.")) {
                 assertEquals(200, post(name + port, tls).status(), name);
             }
-            assertTrue(problem("other" + port, tls).startsWith("invalid certificate: "));
+            assertTrue(errorMessage("other" + port, tls).startsWith("invalid certificate: "));
         }
         // The JDK's server rejects an underscore in the handshake, so these names are checked without one.
         var parsed = (X509Certificate) CertificateFactory.getInstance("X.509")
@@ -136,12 +138,12 @@ class LinkTest {
     @Test
     void caFilesAreReadInEveryEncoding(@TempDir Path directory) throws Exception {
         var file = directory.resolve("ca.pem");
-        identity("node.p12", file);
+        serverContext("node.p12", file);
         var pem = Files.readString(file);
         var forms = new ArrayList<>(SettingsTest.encodings(pem));
         forms.add(Base64.getMimeDecoder().decode(pem.replaceAll("-----.*-----", "")));
         for (var bytes : forms) {
-            assertNotNull(Tls.trust(Files.write(file, bytes)));
+            assertNotNull(Tls.socketFactoryTrusting(Files.write(file, bytes)));
         }
     }
 
@@ -150,9 +152,9 @@ class LinkTest {
      * node.p12 -storepass secret -alias node -dname CN=node -ext san=ip:127.0.0.1 -validity 36500} makes one. Keytool
      * rejects underscores, so {@code names.p12} comes from {@code openssl req -x509} and {@code openssl pkcs12 -export}.
      */
-    private static SSLContext identity(String name, Path file) throws Exception {
+    private static SSLContext serverContext(String name, Path file) throws Exception {
         var keys = KeyStore.getInstance("PKCS12");
-        try (var store = LinkTest.class.getResourceAsStream(name)) {
+        try (var store = TcpConnectionTest.class.getResourceAsStream(name)) {
             keys.load(store, "secret".toCharArray());
         }
         var encoder = Base64.getMimeEncoder(64, new byte[] {'\n'});
@@ -166,16 +168,16 @@ class LinkTest {
     }
 
     /** Says the same to everybody. */
-    private static final class Port implements AutoCloseable {
+    private static final class FixedResponseServer implements AutoCloseable {
         private final ServerSocket socket = new ServerSocket(0, 0, InetAddress.getLoopbackAddress());
 
-        Port(String words) throws IOException {
+        FixedResponseServer(String response) throws IOException {
             var thread = new Thread(() -> {
                 try {
                     while (true) {
                         try (var connection = socket.accept()) {
                             connection.getInputStream().read();
-                            connection.getOutputStream().write(words.getBytes(StandardCharsets.ISO_8859_1));
+                            connection.getOutputStream().write(response.getBytes(StandardCharsets.ISO_8859_1));
                             connection.shutdownOutput();
                             connection.getInputStream().readAllBytes();
                         }
