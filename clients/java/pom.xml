@@ -4,9 +4,9 @@
   <modelVersion>4.0.0</modelVersion>
 
   <!--
-    To host these artifacts, a repository needs no change here: mvn deploy -DaltDeploymentRepository=ID::URL
-    Maven Central accepts only a groupId whose domain or account the publisher owns, and asks for a url, an scm and a
-    developer. Add those to this file, and replace the groupId in all poms. The names of the Java packages can stay.
+    To deploy to your own repository, run: mvn deploy -DaltDeploymentRepository=ID::URL
+    Maven Central accepts only a groupId whose domain or account the publisher owns, and requires the url, scm and
+    developers elements. Add those to this file, and replace the groupId in all POMs. The Java package names can stay.
   -->
   <groupId>leasehold</groupId>
   <artifactId>leasehold-parent</artifactId>
@@ -86,7 +86,7 @@
           <version>3.6.1</version>
           <configuration>
             <trimStackTrace>false</trimStackTrace>
-            <!-- Tests are over before the best compiler pays. -->
+            <!-- The tests finish too quickly to benefit from the optimizing JIT compiler. -->
             <argLine>-XX:TieredStopAtLevel=1</argLine>
           </configuration>
         </plugin>

@@ -31,7 +31,7 @@
           </archive>
         </configuration>
         <executions>
-          <!-- The fake cluster, for the tests of the other modules. -->
+          <!-- Packages the fake cluster for the tests of the other modules. -->
           <execution>
             <goals>
               <goal>test-jar</goal>

@@ -4,7 +4,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/** The access token. A token file is read again after a rejection, and for as long as it has never held a valid token. */
+/** An access token. A token file is reloaded after a rejection, and on every use until it has yielded a valid token. */
 final class AccessToken {
     static final AccessToken NONE = new AccessToken("", null);
 
@@ -26,7 +26,7 @@ final class AccessToken {
         return new AccessToken(secret.strip(), null);
     }
 
-    /** An unusable file is not an error: a sidecar may be about to write it. */
+    /** Loads a token file. A missing or invalid file is not an error, because a sidecar may be about to write it. */
     static AccessToken fromFile(Path file) {
         var token = new AccessToken("", file);
         token.reload();
@@ -36,7 +36,9 @@ final class AccessToken {
         return token;
     }
 
-    /** Returns the token, or an empty string if there is none. It may read the file, so do not call it on the loop. */
+    /**
+     * Returns the token, or an empty string if there is none. May read the file, so it must not run on the event loop.
+     */
     String get() {
         if (secret.isEmpty()) {
             reload();
@@ -44,30 +46,33 @@ final class AccessToken {
         return secret;
     }
 
-    /** Returns why the file was unusable when it was last read, or an empty string. */
+    /** Returns the error from the last read of the file, or an empty string. */
     String error() {
         return error;
     }
 
-    /** Returns a replacement for a plaintext address, which must not get a token that appears in the file later. */
+    /** Returns an empty token for a plaintext address, which must not receive a token written to the file later. */
     AccessToken forPlaintext() {
         var none = new AccessToken("", null);
         none.error = file == null ? "" : "the token file is ignored for a plaintext address: use https://";
         return none;
     }
 
-    /** Rereads the file after a rejection. Returns whether the token now differs from the rejected one. */
+    /** Reloads the file after a rejection. Returns whether the token now differs from the rejected one. */
     boolean reloadAndCheckChanged(String rejected) {
         reload();
         return !secret.equals(rejected);
     }
 
-    /** Keeps the last valid token if the file is unusable. Synchronized, so that a slow read cannot restore an old token. */
+    /**
+     * Reloads the file, keeping the last valid token on failure. Synchronized so that a slow read cannot restore an old
+     * token.
+     */
     synchronized void reload() {
         if (file == null) {
             return;
         }
-        // A token that was given in place of the path must not appear in a message.
+        // Do not leak a token that was mistakenly passed as the path.
         var name = "the token file" + (file.toString().contains("lht_") ? "" : " " + file);
         try {
             var text = TextFile.decode(Files.readAllBytes(file))

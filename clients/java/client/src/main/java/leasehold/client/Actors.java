@@ -8,10 +8,10 @@ import java.util.UUID;
 import java.util.function.Function;
 
 /**
- * The actors of a client: threads or tasks that wait for one lock at a time. The cluster finds deadlocks by them.
+ * The actors of a client: threads or tasks that wait for one lock at a time. The cluster uses them to detect deadlocks.
  *
- * <p>A hold that has ended here may still exist there, until a node has confirmed its release. A wait for that would look like a
- * deadlock, so the actor continues under a new name.
+ * <p>A hold that has ended locally may still exist in the cluster until a node confirms its release. Waiting behind
+ * that hold would look like a deadlock, so the actor continues under a new client id.
  */
 final class Actors {
     private static final class Actor {
@@ -21,7 +21,7 @@ final class Actors {
 
     private final Map<String, Actor> actors = new HashMap<>();
 
-    /** Begins a hold of this actor, for which it is given the {@code client} to ask as. */
+    /** Starts a hold for the named actor. The factory receives the id to send in the {@code client} field. */
     synchronized HoldDriver startHold(String name, Function<String, HoldDriver> factory) {
         actors.values().removeIf(actor -> {
             actor.holds.removeIf(HoldDriver::isReleaseConfirmed);

@@ -2,7 +2,10 @@ package leasehold.client;
 
 import java.util.Optional;
 
-/** The result of a {@code tryAcquire}: the lock, or who holds it. Closing it releases the lock, if it was acquired. */
+/**
+ * The result of a {@code tryAcquire}: either the lock, or the reason why it was not acquired. Closing an attempt
+ * releases the lock, if it was acquired.
+ */
 public final class Attempt implements AutoCloseable {
     private final HeldLock lock;
     private final Refusal refusal;
@@ -17,9 +20,9 @@ public final class Attempt implements AutoCloseable {
     }
 
     /**
-     * Returns the lock.
+     * Returns the acquired lock.
      *
-     * @throws LockNotAcquiredException if others hold it
+     * @throws LockNotAcquiredException if the lock was not acquired
      */
     public HeldLock lock() {
         if (lock == null) {
@@ -28,7 +31,7 @@ public final class Attempt implements AutoCloseable {
         return lock;
     }
 
-    /** Returns who holds the lock and how many wait for it, or nothing if it was acquired. */
+    /** Returns the lock's holders and number of waiters, or an empty optional if the lock was acquired. */
     public Optional<Refusal> refusal() {
         return Optional.ofNullable(refusal);
     }

@@ -4,16 +4,19 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.util.Map;
 
-/** One request to one node, on either transport. It ends with one notification, unless it is cancelled. Confined to the loop. */
+/**
+ * A request to one node, over either transport. Unless the call is cancelled, exactly one of {@link #onResponse} and
+ * {@link #onFailure} is invoked. Confined to the event loop.
+ */
 abstract class Call {
-    /** The transport that has the request. */
+    /** The WebSocket or plain HTTP exchange that carries a request. */
     interface Transport {
         void cancel(Call call);
 
-        /** The response is overdue, but still counts. */
+        /** Reports that the response is overdue. The request stays in flight. */
         void reportLate(Call call);
 
-        /** The response was a server error, or not that of a node. */
+        /** Reports that the response was a server error, or did not come from a Leasehold node. */
         void reportInvalid();
     }
 
@@ -22,13 +25,16 @@ abstract class Call {
     final byte[] body;
     final boolean isLongPoll;
 
-    /** Null while the node's name is being resolved. */
+    /** Null while the node's host name is being resolved. */
     Transport transport;
-    /** The carrier's count of received messages when it took the request. */
+    /** The number of messages that the transport had received when the request was submitted. */
     long receivedCountAtSend;
     /** Identifies the request on a WebSocket. */
     long number;
-    /** The IP address that it was first sent to. A later one has had too little time to be blamed for a late response. */
+    /**
+     * The endpoint that the request was first sent to. Only this endpoint is demoted for a late response, because later
+     * ones have had less time to respond.
+     */
     Endpoint firstEndpoint;
 
     int connectFailures;
@@ -41,13 +47,15 @@ abstract class Call {
         this.isLongPoll = isLongPoll;
     }
 
-    /** The body is the parsed JSON, or null if it was not JSON. */
+    /** Handles the response. {@code body} is the parsed JSON, or null if the body was not JSON. */
     abstract void onResponse(int status, Object body);
 
-    /** A failure is transient if a connection that had worked was closed: the node itself may be healthy. */
+    /**
+     * Handles a failure. {@code isTransient} means that a working connection was closed, so the node may be healthy.
+     */
     abstract void onFailure(String message, boolean isTransient);
 
-    /** Any thread may call it. */
+    /** Safe to call from any thread. */
     final boolean isDone() {
         return isDone;
     }

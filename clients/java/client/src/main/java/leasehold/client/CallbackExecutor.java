@@ -7,8 +7,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
- * Runs user code, which may block. No task waits for another, but only one thread is being added at any time, so a burst of short
- * tasks shares a few threads.
+ * Runs user callbacks, which may block. No task waits for another, but threads are added one at a time, so a burst of
+ * short tasks shares a few threads.
  */
 final class CallbackExecutor implements Executor {
     private static final long RETRY_DELAY = TimeUnit.MILLISECONDS.toNanos(100);

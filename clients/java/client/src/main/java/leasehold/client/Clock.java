@@ -5,18 +5,22 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
 
 /**
- * Counts nanoseconds, also while the machine is suspended, and never goes back.
+ * A monotonic nanosecond clock that includes the time during which the machine was suspended.
  *
- * <p>{@link System#nanoTime} stops during a suspend on Linux and macOS. So what the wall clock gains on it is added. Taking
- * the greater of the two instead would bring a lost lock back to life once the wall clock is corrected.
+ * <p>{@link System#nanoTime} stops during a suspend on Linux and macOS, so this clock adds any time that the wall clock
+ * gains on it. Using the greater of the two clocks instead would revive an expired lock when the wall clock is set
+ * back.
  */
 final class Clock {
-    /** The two clocks are never read at the same moment, and this must not add up. No suspend is that short. */
+    /**
+     * Gains up to this size are ignored: the two clocks are never read at the same instant, and that error must not
+     * accumulate. A real suspend always lasts longer.
+     */
     private static final long JITTER_MAX = TimeUnit.MILLISECONDS.toNanos(50);
 
     /**
      * @param wallOffset the wall clock minus the monotonic clock
-     * @param suspended the total of all gains
+     * @param suspended the total time that the wall clock has gained
      */
     private record Offsets(long wallOffset, long suspended) {}
 
@@ -36,7 +40,7 @@ final class Clock {
         offsets = new Offsets(wall.getAsLong() - start, 0);
     }
 
-    /** Converts a duration of any size to the range from 0 to {@link Hold#NEVER}. */
+    /** Converts a duration to nanoseconds, clamped to the range from 0 to {@link Hold#NEVER}. */
     static long clampedNanos(Duration duration) {
         return Math.max(Math.min(TimeUnit.NANOSECONDS.convert(duration), Hold.NEVER), 0);
     }

@@ -4,7 +4,10 @@ import java.net.InetAddress;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** The configured nodes, and the one at which new holds start. Confined to the loop. */
+/**
+ * The configured nodes, and the preferred node, to which new holds send their first request. Confined to the event
+ * loop.
+ */
 final class Cluster {
     final List<Node> nodes;
     final LeaderSearch leaderSearch;
@@ -12,7 +15,7 @@ final class Cluster {
     final Runnable onWebSocketOpen;
 
     private volatile int preferred;
-    /** Whether the preferred node was chosen for a response, rather than for its position in the list. */
+    /** Whether the preferred node was chosen because it responded, rather than because it was next in the list. */
     private boolean hasPreferredResponded;
 
     Cluster(Settings settings, EventLoop loop, Runnable onWebSocketOpen) {
@@ -24,12 +27,12 @@ final class Cluster {
         leaderSearch = new LeaderSearch(this, loop);
     }
 
-    /** Any thread may call it. */
+    /** Safe to call from any thread. */
     int preferredIndex() {
         return preferred;
     }
 
-    /** Any thread may call it. */
+    /** Safe to call from any thread. */
     Node preferred() {
         return nodes.get(preferred);
     }
@@ -57,7 +60,7 @@ final class Cluster {
         }
     }
 
-    /** Closes every connection once its requests have ended. A later request opens a new one. */
+    /** Closes each connection once its pending requests have completed. A later request reconnects. */
     void disconnect() {
         leaderSearch.stop();
         nodes.forEach(Node::disconnect);

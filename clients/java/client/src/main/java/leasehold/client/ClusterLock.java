@@ -8,14 +8,16 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 
 /**
- * A lock of the cluster in the shape of {@link Lock}.
+ * A distributed lock that implements {@link Lock}.
  *
- * <p>It is not reentrant, and not bound to a thread: another one may unlock it. {@link #unlock} throws a {@link
- * LockLostException} if the lock had been lost before.
+ * <p>The lock is not reentrant and is not bound to a thread: any thread may unlock it. {@link #unlock} throws a
+ * {@link LockLostException} if the lock was lost while it was held.
  */
 public final class ClusterLock implements Lock {
     private final LockRequest request;
-    /** The threads that have locked this, in that order. There are several if locks were lost. */
+    /**
+     * Each hold and the thread that acquired it, oldest first. There are several entries only after a lock was lost.
+     */
     private final Map<HeldLock, Thread> holds = new LinkedHashMap<>();
 
     ClusterLock(LockRequest request) {
@@ -53,14 +55,14 @@ public final class ClusterLock implements Lock {
     }
 
     /**
-     * Returns the lock that this thread has acquired here, for its token and its loss. If this thread has none, it is that of
-     * another one.
+     * Returns the current thread's {@link HeldLock}, which provides the fencing token and loss notifications. If the
+     * current thread has not acquired this lock, returns the oldest one that another thread acquired.
      *
-     * @throws IllegalMonitorStateException if this is not locked
+     * @throws IllegalMonitorStateException if this lock is not held
      */
     public HeldLock held() {
         synchronized (holds) {
-            // If a lock was lost, its unlock comes late, and must not release that of the next holder.
+            // Prefer the current thread's hold: an unlock after a loss must not release the next holder's lock.
             HeldLock first = null;
             for (var hold : holds.entrySet()) {
                 if (hold.getValue() == Thread.currentThread()) {
@@ -75,7 +77,7 @@ public final class ClusterLock implements Lock {
         }
     }
 
-    /** Throws an {@link UnsupportedOperationException}. */
+    /** Always throws an {@link UnsupportedOperationException}. */
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");

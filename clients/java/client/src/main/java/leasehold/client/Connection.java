@@ -7,15 +7,15 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/** The requests on one {@link WebSocket}, and the verdict on it. Confined to the loop. */
+/** Tracks the requests on one {@link WebSocket}, and the health of that connection. Confined to the event loop. */
 final class Connection implements Call.Transport, WebSocket.Listener {
-    /** How long requests wait for the response to the upgrade before they go as plain requests. */
+    /** How long requests wait for the WebSocket upgrade before they fall back to plain HTTP. */
     private static final long FALLBACK_DELAY = SECONDS.toNanos(1);
 
     private static final long HANDSHAKE_TIMEOUT = SECONDS.toNanos(10);
-    /** A connection without responses has worked if it stayed open for this long. */
+    /** A connection that received no responses still counts as healthy if it stayed open this long. */
     private static final long HEALTHY_UPTIME_MIN = SECONDS.toNanos(1);
-    /** How long the close frame may take to be written. */
+    /** The time limit for writing the close frame. */
     private static final long CLOSE_TIMEOUT = SECONDS.toNanos(1);
 
     private enum State {
@@ -91,7 +91,7 @@ final class Connection implements Call.Transport, WebSocket.Listener {
         }
     }
 
-    /** Takes no more requests, and closes once the present ones have ended. Those that are not sent yet are rerouted. */
+    /** Stops accepting requests, and closes once the pending ones have completed. Unsent requests are rerouted. */
     void retire() {
         node.detach(this);
         if (!isOpen()) {
@@ -111,7 +111,7 @@ final class Connection implements Call.Transport, WebSocket.Listener {
     @Override
     public void reportLate(Call call) {
         if (isActive() && call.receivedCountAtSend == receivedCount && call.firstEndpoint == endpoint) {
-            // A hung node cannot be told from a proxy that lets the upgrade hang.
+            // A hung node is indistinguishable from a proxy that stalls the upgrade.
             endpoint.usesFallback = !isOpen();
             node.demote(endpoint);
             fallBack();
@@ -203,7 +203,7 @@ final class Connection implements Call.Transport, WebSocket.Listener {
         }
     }
 
-    /** Sends requests as plain ones while the handshake goes on. */
+    /** Reroutes the pending requests over plain HTTP while the handshake continues. */
     private void fallBack() {
         if (isActive() && !isOpen()) {
             endpoint.usesFallback = true;
@@ -211,7 +211,9 @@ final class Connection implements Call.Transport, WebSocket.Listener {
         }
     }
 
-    /** The writer is woken after the tasks that are queued already, so that their requests share a message. */
+    /**
+     * Enqueues a request. The flush runs after the tasks that are already queued, so their requests share a message.
+     */
     private void write(Call call) {
         socket.enqueue(call);
         if (!isFlushScheduled) {

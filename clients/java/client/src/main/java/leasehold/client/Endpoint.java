@@ -7,9 +7,12 @@ import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.concurrent.Executor;
 
-/** One IP address of a node: what is known about it, and its idle plain connections. Only those are shared between threads. */
+/**
+ * One IP address of a node, with its health and its pool of idle HTTP connections. The pool is thread-safe; everything
+ * else is confined to the event loop.
+ */
 final class Endpoint {
-    /** Concurrent plain requests other than long polls. */
+    /** The maximum number of concurrent plain HTTP requests, excluding long polls. */
     static final int SHORT_REQUESTS_MAX = 50;
 
     private static final int IDLE_CONNECTIONS_MAX = 16;
@@ -20,9 +23,9 @@ final class Endpoint {
 
     final InetAddress ip;
     final BoundedExecutor shortRequests;
-    /** Whether the last upgrade failed or is overdue, so that requests do not wait for a WebSocket. */
+    /** Whether requests use plain HTTP because the last WebSocket upgrade failed or is overdue. */
     boolean usesFallback;
-    /** Counts responses on either transport. */
+    /** The number of WebSocket messages and plain HTTP responses received. */
     long receivedCount;
 
     long demotedAt = -Hold.NEVER;
@@ -45,23 +48,23 @@ final class Endpoint {
         upgradeBackoff = UPGRADE_BACKOFF;
     }
 
-    /** A plain request got no response either, so the failed upgrade was probably part of an outage. */
+    /** Shortens the upgrade backoff. If plain HTTP fails too, the failed upgrade was probably caused by an outage. */
     void recordPlainFailure() {
         upgradeBackoff = UPGRADE_BACKOFF_AFTER_OUTAGE;
     }
 
-    /** Returns the most recently used idle connection, or null. */
+    /** Removes and returns the most recently used idle connection, or null if there is none. */
     synchronized TcpConnection takeIdle() {
         closeIdle(TcpConnection.IDLE_TIMEOUT);
         return idle.isEmpty() ? null : idle.pollLast().connection();
     }
 
-    /** Returns false if enough connections are idle already. */
+    /** Adds a connection to the idle pool. Returns false if the pool is full. */
     synchronized boolean offerIdle(TcpConnection connection) {
         return idle.size() < IDLE_CONNECTIONS_MAX && idle.add(new IdleConnection(connection, System.nanoTime()));
     }
 
-    /** Closes the connections that have been idle for this long. Returns whether any remain. */
+    /** Closes connections that have been idle for at least {@code idleTimeout}. Returns whether any remain. */
     synchronized boolean closeIdle(long idleTimeout) {
         long now = System.nanoTime();
         while (!idle.isEmpty() && now - idle.peekFirst().since() >= idleTimeout) {

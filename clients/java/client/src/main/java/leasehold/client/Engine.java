@@ -7,17 +7,20 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 
 /**
- * What the holds of one client share: the loop, the cluster and the limits.
+ * The state shared by all holds of a client: the event loop, the cluster and the concurrency limits.
  *
- * <p>All threads are daemons, and end when they have been idle for a while.
+ * <p>All worker threads are daemon threads, and exit after an idle timeout.
  */
 final class Engine {
-    /** How long a program waits for the responses to its releases. After that they go on in the background. */
+    /** How long a caller waits for a release to be confirmed. After that, the release continues in the background. */
     static final long RELEASE_TIMEOUT = SECONDS.toNanos(3);
-    /** Long polls as plain requests, each of which takes a connection and a thread. */
+    /** The maximum number of long polls over plain HTTP. Each one occupies a connection and a thread. */
     static final int LONG_POLLS_MAX = 100;
 
-    /** Holds that await their first response. A larger burst would delay renewals, and make its own requests late. */
+    /**
+     * The maximum number of holds awaiting their first response. A larger burst would delay renewals, and its own
+     * requests would time out.
+     */
     private static final int STARTING_HOLDS_MAX = 1_024;
 
     private static final long TICK_INTERVAL = SECONDS.toNanos(1);
@@ -34,7 +37,7 @@ final class Engine {
     private final Set<HoldDriver> holds = ConcurrentHashMap.newKeySet();
     private final EventLoop.Timer ticker;
     private final ShutdownHook releaseOnExit;
-    /** A JVM delays its exit by 300 ms while a thread is reading from a socket. */
+    /** Closes the connections on exit, because a thread that is blocked in a socket read delays JVM exit by 300 ms. */
     private final ShutdownHook disconnectOnExit;
 
     private volatile boolean isClosed;
@@ -56,7 +59,10 @@ final class Engine {
         return Set.copyOf(holds);
     }
 
-    /** Registers a hold and runs its first step. Returns false for an endless wait while the JVM is shutting down. */
+    /**
+     * Registers a hold and schedules its first step. Returns false, without registering the hold, if it has no timeout
+     * and the JVM is shutting down.
+     */
     boolean add(HoldDriver hold, boolean waitsForever, Runnable start) {
         if (isShuttingDown && waitsForever) {
             return false;
@@ -67,7 +73,7 @@ final class Engine {
         }
         loop.startTimerThread();
         holds.add(hold);
-        if (isClosed) { // A concurrent close may have missed it.
+        if (isClosed) { // A concurrent close() may have missed this hold.
             hold.abandon();
         }
         loop.run(() -> {
@@ -83,7 +89,7 @@ final class Engine {
         return true;
     }
 
-    /** Call it on the loop. */
+    /** Must be called on the event loop. */
     void remove(HoldDriver hold) {
         holds.remove(hold);
         if (holds.isEmpty()) {
@@ -95,15 +101,15 @@ final class Engine {
     }
 
     /**
-     * From now on, no lock can be acquired, and all waits leave their queues. Their threads go on waiting until the JVM halts:
-     * an exception would only be noise in the log.
+     * Rejects new holds and cancels all waits. The waiting threads stay blocked until the JVM halts, because an
+     * exception would only add noise to the log.
      */
     void shutDown() {
         isShuttingDown = true;
         holds().stream().filter(HoldDriver::isWaiting).forEach(HoldDriver::cancelSilently);
     }
 
-    /** Releases all locks, and waits up to {@link #RELEASE_TIMEOUT} for those and all background releases. */
+    /** Releases all locks, and waits up to {@link #RELEASE_TIMEOUT} for all releases, including background ones. */
     void close() {
         isClosed = true;
         var remaining = holds();
@@ -119,7 +125,10 @@ final class Engine {
         }
     }
 
-    /** Alarms stand still while the machine is suspended, so the tick also ensures that overdue timers run within a second. */
+    /**
+     * Closes idle connections and refreshes addresses. The scheduler's clock stops while the machine is suspended, so
+     * the tick also ensures that overdue timers run within a second of resuming.
+     */
     private void tick() {
         ticker.setAfter(TICK_INTERVAL);
         boolean hasConnections = false;

@@ -2,7 +2,7 @@ package leasehold.client;
 
 import java.security.SecureRandom;
 
-/** Unpredictable bytes, for hold ids and WebSocket masks. */
+/** Cryptographically secure random bytes for hold ids and WebSocket masks. */
 final class Entropy {
     private static final SecureRandom RANDOM = new SecureRandom();
 

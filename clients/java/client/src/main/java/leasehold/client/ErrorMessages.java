@@ -6,7 +6,7 @@ import java.security.cert.CertPathBuilderException;
 import java.security.cert.CertificateException;
 import javax.net.ssl.SSLException;
 
-/** What is wrong with a node, and what to do about it. */
+/** Turns connection failures into actionable error messages. */
 final class ErrorMessages {
     static final String CLOSED = "connection closed without a response";
     static final String NO_THREAD = "this JVM cannot start a thread or is out of memory";

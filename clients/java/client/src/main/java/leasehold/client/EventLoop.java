@@ -16,20 +16,22 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * An event loop without a thread of its own. Tasks run one at a time and in order, on whichever thread submits one while the loop
- * is idle. A request therefore needs no hand-off to reach its hold, and no thread ever waits for a mutex.
+ * An event loop without a dedicated thread. Tasks run one at a time and in order, on whichever thread submits one while
+ * the loop is idle. A request therefore reaches its hold without a thread handoff, and no thread blocks on a mutex.
  *
  * <p>Tasks must not block or run user code.
  */
 final class EventLoop {
     private static final long THREAD_KEEP_ALIVE_SECONDS = 10;
-    /** A pool thread takes over after this many tasks, so that a caller does not work for others indefinitely. */
+    /**
+     * A pool thread takes over after this many tasks, so that a caller does not run other threads' tasks indefinitely.
+     */
     private static final int TASKS_PER_TURN = 256;
 
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     final Clock clock;
-    /** Gives each task a thread. Throws an {@link OutOfMemoryError} if the JVM cannot start one. */
+    /** Runs each task on a separate thread. Throws an {@link OutOfMemoryError} if the JVM cannot start one. */
     final Executor threads;
 
     private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
@@ -37,7 +39,10 @@ final class EventLoop {
     private final ScheduledThreadPoolExecutor scheduler;
     private final TreeSet<Timer> timers = new TreeSet<>();
     private long nextSequence;
-    /** Rings no later than the first timer. It is never postponed, so most timers do not wake its thread. */
+    /**
+     * The scheduled wakeup, which fires no later than the earliest timer. It is never postponed, so most timers do not
+     * wake the scheduler thread.
+     */
     private Future<?> alarm;
 
     private long alarmAt = Hold.NEVER;
@@ -64,12 +69,12 @@ final class EventLoop {
                 threads.execute(() -> drain(Long.MAX_VALUE));
                 return;
             } catch (OutOfMemoryError noThread) {
-                // This thread takes another turn.
+                // No thread is available, so keep draining on this one.
             }
         }
     }
 
-    /** Starts the thread of the timers if necessary. Throws an {@link OutOfMemoryError} if the JVM cannot. */
+    /** Starts the scheduler thread if necessary. Throws an {@link OutOfMemoryError} if the JVM cannot start it. */
     void startTimerThread() {
         scheduler.prestartCoreThread();
     }
@@ -78,7 +83,7 @@ final class EventLoop {
         return new Timer(task);
     }
 
-    /** Runs tasks unless another thread is doing so. Returns false if some are left because of the limit. */
+    /** Runs queued tasks unless another thread is already doing so. Returns false if the limit was reached first. */
     private boolean drain(long limit) {
         long count = 0;
         while (!tasks.isEmpty() && isRunning.compareAndSet(false, true)) {
@@ -97,7 +102,7 @@ final class EventLoop {
     }
 
     private void runDueTimers() {
-        alarmAt = -Hold.NEVER; // The timers that are set below share one new alarm.
+        alarmAt = -Hold.NEVER; // Suppress rescheduling until all due timers have run.
         long now = clock.now();
         long sequenceLimit = nextSequence;
         while (!timers.isEmpty() && timers.first().dueAt <= now && timers.first().sequence < sequenceLimit) {
@@ -140,7 +145,7 @@ final class EventLoop {
         };
     }
 
-    /** Runs a task on the loop at a time of its {@link Clock}. Confined to the loop. */
+    /** Runs a task on the event loop at a given {@link Clock} time. Confined to the event loop. */
     final class Timer implements Comparable<Timer> {
         private final Runnable task;
         private long dueAt;
@@ -155,7 +160,7 @@ final class EventLoop {
             return isSet;
         }
 
-        /** Replaces the previous time, if any. */
+        /** Schedules the timer, replacing any previous schedule. */
         void setAt(long time) {
             cancel();
             dueAt = time;

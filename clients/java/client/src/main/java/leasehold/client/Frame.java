@@ -2,7 +2,7 @@ package leasehold.client;
 
 import java.nio.ByteBuffer;
 
-/** A WebSocket control frame, or a whole message (RFC 6455, section 5). */
+/** A WebSocket control frame, or a complete message (RFC 6455, section 5). */
 record Frame(int opcode, byte[] payload) {
     static final int CONTINUATION = 0;
     static final int TEXT = 1;
@@ -10,7 +10,7 @@ record Frame(int opcode, byte[] payload) {
     static final int PING = 9;
     static final int PONG = 10;
 
-    /** Returns it as one final frame from a client. */
+    /** Encodes this frame with the FIN bit set and a masked payload, as clients must send it. */
     byte[] encodeMasked() {
         int length = payload.length;
         int lengthBytes = length < 126 ? 0 : length <= 0xffff ? 2 : 8;

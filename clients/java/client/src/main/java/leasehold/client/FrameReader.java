@@ -9,13 +9,13 @@ import java.net.ProtocolException;
 
 /** Reads a server's WebSocket frames, and reassembles fragmented messages. */
 final class FrameReader {
-    /** The limit in docs/http.md. */
+    /** The message size limit documented in docs/http.md. */
     private static final int MESSAGE_BYTES_MAX = 2 << 20;
 
     private static final int CONTROL_BYTES_MAX = 125;
 
     private final DataInputStream in;
-    /** The fragments so far, or null between messages. Control frames may arrive between two fragments. */
+    /** The fragments received so far, or null between messages. Control frames may arrive between fragments. */
     private ByteArrayOutputStream fragments;
 
     private int fragmentedOpcode;
@@ -24,7 +24,7 @@ final class FrameReader {
         this.in = new DataInputStream(in);
     }
 
-    /** Returns the next control frame or whole message. */
+    /** Returns the next control frame or complete message. */
     Frame next() throws IOException {
         try {
             Frame frame;
@@ -37,7 +37,7 @@ final class FrameReader {
         }
     }
 
-    /** Returns null after a fragment other than the last. */
+    /** Reads one frame. Returns null if it is a non-final fragment. */
     private Frame readFrame() throws IOException {
         int head = in.readUnsignedShort();
         boolean isFinal = (head & 0x8000) != 0;

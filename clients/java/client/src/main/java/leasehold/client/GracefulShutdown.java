@@ -7,8 +7,8 @@ import java.util.Set;
 /**
  * Releases the locks when the JVM shuts down.
  *
- * <p>Threads go on while it does. So work that can be interrupted is, and a lock is kept until its holder has closed it or
- * cannot go on, for as long as the grace period lasts.
+ * <p>Application threads keep running during shutdown. Interruptible tasks are therefore interrupted, and each lock is
+ * kept until its holder closes it, the holder's thread ends, or the grace period expires.
  */
 final class GracefulShutdown implements Runnable {
     private static final long POLL_INTERVAL_MS = 20;
@@ -34,14 +34,14 @@ final class GracefulShutdown implements Runnable {
                 Thread.sleep(POLL_INTERVAL_MS);
             }
         } catch (InterruptedException interrupted) {
-            // Nobody interrupts this thread, unless it is to end soon.
+            // Treat an interrupt as a request to skip the rest of the grace period.
         }
         engine.close();
     }
 
-    /** Spring has a hook, too. It lets the work of an application end, which may need locks, and then closes this client. */
+    /** Waits for Spring's shutdown hook, which finishes work that may still need locks, and then closes this client. */
     private static void awaitSpringHooks() throws InterruptedException {
-        Thread.sleep(POLL_INTERVAL_MS); // All hooks start at the same time.
+        Thread.sleep(POLL_INTERVAL_MS); // Hooks start concurrently, so give Spring's hook time to start.
         for (var thread : Thread.getAllStackTraces().keySet()) {
             if (SPRING_HOOK_NAMES.contains(thread.getName())) {
                 thread.join();
@@ -53,7 +53,7 @@ final class GracefulShutdown implements Runnable {
         return hold.isInUse() && !(hold.holderThread() != null && hasEnded(hold.holderThread()));
     }
 
-    /** Whether a thread has ended, or waits in {@code System.exit} for the end of this hook. */
+    /** Returns whether a thread has terminated, or is blocked in {@code System.exit} until this hook finishes. */
     private static boolean hasEnded(Thread thread) {
         return !thread.isAlive()
                 || Arrays.stream(thread.getStackTrace())

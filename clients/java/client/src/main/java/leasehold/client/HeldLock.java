@@ -9,9 +9,10 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 
 /**
- * A lock that is held, or several that were acquired together. It is renewed in the background until it is closed or lost.
+ * A held lock, or several locks that were acquired together. The lock is renewed in the background until it is closed
+ * or lost.
  *
- * <p>It belongs to this object and not to a thread: any thread can use and close it.
+ * <p>The lock is not bound to a thread: any thread can use and close it.
  */
 public final class HeldLock implements AutoCloseable {
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
@@ -20,7 +21,7 @@ public final class HeldLock implements AutoCloseable {
     private final HoldDriver driver;
     private final Map<String, Long> tokens = new LinkedHashMap<>();
     private final AtomicBoolean isClosed = new AtomicBoolean();
-    /** Whether the loss was thrown. */
+    /** Whether an exception has already been thrown, so that {@link #close} need not report the loss. */
     private volatile boolean isLossReported;
 
     HeldLock(Engine engine, HoldDriver driver) {
@@ -33,44 +34,45 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
-     * Returns the fencing token: a number that grows with each holder of the lock. A program cannot notice its own pause. So
-     * send the token with each write, and let the storage reject a token that is lower than the greatest it has seen.
+     * Returns the fencing token, a number that increases with each holder of the lock. A process can be paused and lose
+     * the lock without noticing. Send the token with each write, and have the storage reject any token lower than the
+     * highest it has seen.
      */
     public long token() {
         return tokens.values().iterator().next();
     }
 
-    /** Returns the fencing tokens by the names of the locks. */
+    /** Returns the fencing tokens, keyed by lock name. */
     public Map<String, Long> tokens() {
         return Collections.unmodifiableMap(tokens);
     }
 
-    /** Returns whether the lock is held at this moment. It reads the clock and not the network, so call it as often as you like. */
+    /** Returns whether the lock is currently held. This only reads the clock, so it is cheap to call. */
     public boolean isHeld() {
         return driver.isHeld();
     }
 
-    /** Throws a {@link LockLostException} unless the lock is held at this moment. Call it before each write. */
+    /** Throws a {@link LockLostException} unless the lock is currently held. Call this method before each write. */
     public void check() {
         if (!driver.isHeld()) {
             throw lossException();
         }
     }
 
-    /** Returns for how long the lock is still held if it cannot be renewed any more. */
+    /** Returns the time until the lock expires if it is not renewed again. */
     public Duration remaining() {
         return Duration.ofNanos(driver.remaining());
     }
 
     /**
-     * Returns a future that completes when the lock is lost. It never completes if the lock is closed before. Actions on it run
-     * in a thread of the client, and may block.
+     * Returns a future that completes when the lock is lost. The future never completes if the lock is closed first.
+     * Dependent actions run on one of the client's threads, and may block.
      */
     public CompletableFuture<Loss> loss() {
         return driver.loss().thenApplyAsync(loss -> loss, engine.callbacks);
     }
 
-    /** Calls this when the lock is lost, in a thread of the client. */
+    /** Registers an action to run on one of the client's threads when the lock is lost. */
     public HeldLock onLoss(Consumer<Loss> action) {
         loss().thenAccept(action).exceptionally(error -> {
             LOGGER.log(System.Logger.Level.ERROR, "the callback for a lost lock threw an exception", error);
@@ -80,8 +82,8 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
-     * Interrupts the calling thread when the lock is lost, but not after the lock was closed. So whatever it waits for ends with
-     * an {@link InterruptedException}.
+     * Arranges for the calling thread to be interrupted if the lock is lost before it is closed. A blocking call in
+     * that thread then throws an {@link InterruptedException}.
      */
     public HeldLock interruptOnLoss() {
         driver.interrupter().arm(Thread.currentThread());
@@ -91,9 +93,9 @@ public final class HeldLock implements AutoCloseable {
     /**
      * Releases the lock.
      *
-     * <p>Waits for the answer of a node, but not for long, and then repeats the release in the background.
+     * <p>Waits up to 3 s for a node to confirm the release, and then keeps retrying in the background.
      *
-     * @throws LockLostException if the lock had been lost before, unless {@link #check} has thrown that already
+     * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
      */
     @Override
     public void close() {
@@ -101,10 +103,11 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
-     * Releases the lock without waiting for a response, and without reporting a loss. A later {@link #close} does nothing.
+     * Releases the lock without waiting for a response, and without reporting a loss. A later {@link #close} does
+     * nothing.
      *
-     * <p>This client's next request for any of these locks is sent after the release. {@link Locks#close} and the shutdown of the
-     * JVM wait up to 3 s for pending releases.
+     * <p>This client's next request for any of these locks is sent after the release. {@link Locks#close} and JVM
+     * shutdown wait up to 3 s for pending releases.
      */
     public void releaseInBackground() {
         if (isClosed.compareAndSet(false, true)) {
@@ -114,15 +117,19 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
-     * Ends the use of the lock, but lets nobody acquire it for this time, a day at most, even if this program ends.
+     * Closes this object, but keeps the lock held in the cluster for the given delay (at most one day), even if this
+     * process exits.
      *
-     * @throws LockLostException if the lock had been lost before, unless {@link #check} has thrown that already
+     * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
      */
     public void closeAfter(Duration delay) {
         close(delay);
     }
 
-    /** Releases the lock after the work under it has failed. If it was lost, that is what matters. */
+    /**
+     * Releases the lock after the task holding it has thrown. If the lock was lost, throws a {@link LockLostException}
+     * with the task's exception as its cause.
+     */
     void closeAfterFailure(Throwable error) {
         if (error instanceof LockLostException || error instanceof Error) {
             isLossReported = true;
@@ -154,7 +161,7 @@ public final class HeldLock implements AutoCloseable {
         return new LockLostException(Outcomes.toLoss(driver.names(), driver.status()));
     }
 
-    /** Returns the names of the locks, for messages. */
+    /** Returns the comma-separated lock names. */
     @Override
     public String toString() {
         return String.join(", ", driver.names());

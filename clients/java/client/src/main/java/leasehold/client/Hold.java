@@ -12,10 +12,11 @@ import java.util.Set;
 import java.util.TreeMap;
 
 /**
- * One hold, from its first request to the answer to its release.
+ * The state machine of one hold, from its first request until its release is confirmed.
  *
- * <p>It has no sockets, threads and clocks: it is given the time in nanoseconds and what came back, and returns what to send.
- * {@code tests/vectors/README.md} has the rules, and scripts that every client plays.
+ * <p>It performs no I/O and has no threads or clocks. Its inputs are the time in nanoseconds and the responses; its
+ * output is the next request to send. {@code tests/vectors/README.md} specifies the rules, and the test vectors that
+ * every client runs.
  */
 final class Hold {
     enum State {
@@ -28,34 +29,37 @@ final class Hold {
     }
 
     /**
-     * What is asked for.
+     * The parameters of a hold.
      *
-     * @param fields those that are the same in every request, with the id
-     * @param waits whether it queues, or only tries
-     * @param deadline when it stops waiting, or {@link #NEVER}
+     * @param fields the fields that every request shares, including the id
+     * @param waits true to queue for the locks, false for a try-lock
+     * @param deadline when to stop waiting, or {@link #NEVER}
      */
     record Spec(Map<String, Object> fields, long ttl, boolean waits, long deadline) {}
 
     /**
      * A request to send now.
      *
-     * @param waitTime how long the node may delay the answer
-     * @param overdueAt when another node is asked, too
+     * @param waitTime how long the node may delay its response (long poll)
+     * @param overdueAt when to try the next node if no response has arrived
      */
     record Request(
             int number, int node, String path, Map<String, Object> body, long sentAt, long waitTime, long overdueAt) {}
 
-    /** Far away, and yet a time can be added to it. */
+    /** A time in the far future that still leaves room to add a duration without overflow. */
     static final long NEVER = Long.MAX_VALUE / 2;
 
     static final String HOLD_PATH = "/v1/hold";
     static final String RELEASE_PATH = "/v1/release";
 
     static final String UNEXPECTED_RESPONSE = "unexpected response: is this a Leasehold node?";
-    /** How long the first attempt may take, however short the wait. One node may be silent for 2.5 s of it. */
+    /**
+     * The time allowed for the first attempt, even if the wait timeout is shorter. One unresponsive node can use up 2.5
+     * s of it.
+     */
     static final long FIRST_ATTEMPT_TIMEOUT = SECONDS.toNanos(3);
 
-    /** These are the same on every node. Any other error is that of one node. */
+    /** Error statuses that every node would return, so a retry is pointless. Other errors are specific to one node. */
     private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
 
     private static final long POLL_INTERVAL_MAX = SECONDS.toNanos(10);
@@ -65,7 +69,7 @@ final class Hold {
     private static final long TTL_MIN = MILLISECONDS.toNanos(100);
     private static final int IN_FLIGHT_MAX = 4;
 
-    /** How informative a failure is: no connection, no answer, or an error that a node returned. */
+    /** The kinds of failure, from least to most informative. */
     private enum FailureKind {
         CONNECTION,
         TIMEOUT,
@@ -86,23 +90,27 @@ final class Hold {
     private String failure = "";
     private FailureKind failureKind = FailureKind.CONNECTION;
 
-    /** The requests whose answers still count, by number. */
+    /** The requests whose responses are still accepted, by request number. */
     private final TreeMap<Integer, Request> inFlight = new TreeMap<>();
-    /** The newest one, until it is answered or late. */
+    /** The newest request, or null once it has completed or is overdue. */
     private Request current;
-    /** The last one, if it was answered. The next one follows from it. */
+    /** The newest request if it succeeded, otherwise null. The next request is scheduled relative to it. */
     private Request lastCompleted;
 
     private long sendAt;
     private int requestCount;
     private int holdRequestCount;
-    /** When a request was last repeated because its connection was closed, and whether a node has responded since. */
+    /** When a request was last retried because its connection was closed. */
     private long reconnectedAt = -NEVER;
 
+    /** Whether a request was retried after a disconnect, and no node has responded since. */
     private boolean isReconnecting;
-    /** From then on the cluster holds nothing for this id, whatever it has granted. */
+    /** When to stop retrying the release, because any grant for this id has expired by then. */
     private long releaseDeadline;
-    /** What is left to do: to take and keep the locks, to release them, or to let them expire after this time. */
+    /**
+     * Whether the hold has ended, and only the release remains. If {@link #expireAt} is nonzero, the locks are left to
+     * expire at that time instead of being released.
+     */
     private boolean isReleasing;
 
     private long expireAt;
@@ -125,17 +133,17 @@ final class Hold {
         return state;
     }
 
-    /** Why it is no longer waiting or held. */
+    /** Returns the reason why the hold ended, or an empty string. */
     String reason() {
         return reason;
     }
 
-    /** What a node last returned about it. */
+    /** Returns the body of the last response that queued or ended this hold. */
     Map<?, ?> lastResponse() {
         return lastResponse;
     }
 
-    /** The fencing tokens in the order of the request. Empty until the locks are held. */
+    /** Returns the fencing tokens in request order, or an empty list if the locks have not been granted. */
     List<String> tokens() {
         return tokens;
     }
@@ -144,22 +152,22 @@ final class Hold {
         return localDeadline;
     }
 
-    /** The node with the most informative failure since a node last answered. */
+    /** Returns the node with the most informative failure since the last successful response. */
     int failedNode() {
         return failedNode;
     }
 
-    /** What was wrong with {@link #failedNode}, or empty. */
+    /** Returns the error message for {@link #failedNode}, or an empty string. */
     String failure() {
         return failure;
     }
 
-    /** The node for the next request. */
+    /** Returns the index of the node for the next request. */
     int node() {
         return rotation.node();
     }
 
-    /** Whether that node responded to the last request. */
+    /** Returns whether {@link #node} responded to the last request. */
     boolean isNodeResponsive() {
         return rotation.isResponsive();
     }
@@ -168,47 +176,49 @@ final class Hold {
         return requestCount > 0;
     }
 
-    /** Whether the response to any request would still count. */
     boolean hasRequestsInFlight() {
         return !inFlight.isEmpty();
     }
 
-    /** Returns the request that {@link #nextRequest} is about to treat as late, or null. */
+    /** Returns the request that {@link #nextRequest} is about to treat as overdue, or null. */
     Request overdueRequest(long now) {
         return current != null && now >= current.overdueAt() ? current : null;
     }
 
-    /** Whether nothing is left to do. */
+    /** Returns whether the hold has ended and has no more requests to send. */
     boolean isFinished() {
         return isFinished;
     }
 
-    /** Whether the cluster holds nothing for this id any more, as a node has confirmed. */
+    /** Returns whether this hold is known to have no grant or queue position in the cluster. */
     boolean isReleaseConfirmed() {
         return isReleaseConfirmed;
     }
 
-    /** Whether the answer to this request would still count. */
+    /** Returns whether a response to this request would still be accepted. */
     boolean isInFlight(Request request) {
         return inFlight.get(request.number()) == request;
     }
 
-    /** Whether the first request may be sent. Too many at once would be late. */
+    /** Sets whether the first request may be sent. If too many holds start together, their requests time out. */
     void setMayStart(boolean mayStart) {
         this.mayStart = mayStart;
     }
 
-    /** Whether the first request must follow an unconfirmed release. That time counts as time without a response. */
+    /**
+     * Sets whether the first request must wait for an unconfirmed release. The wait counts toward
+     * {@link #UNREACHABLE_TIMEOUT}.
+     */
     void setAwaitingRelease(boolean isAwaitingRelease) {
         this.isAwaitingRelease = isAwaitingRelease;
     }
 
-    /** Whether a node may delay an answer until there is news. That takes a connection. */
+    /** Sets whether requests may be long polls. Over plain HTTP, each long poll occupies a connection. */
     void setMayLongPoll(boolean mayLongPoll) {
         this.mayLongPoll = mayLongPoll;
     }
 
-    /** Returns what to send now, or null. Ask until there is nothing more. */
+    /** Returns the next request to send, or null if none is due. Call repeatedly until it returns null. */
     Request nextRequest(long now) {
         if (overdueRequest(now) != null) {
             recordFailure(current, "request timed out", FailureKind.TIMEOUT);
@@ -218,7 +228,7 @@ final class Hold {
         return isFinished || current != null || now < dueAt() ? null : send(now);
     }
 
-    /** When {@link #nextRequest} has something to do, if nothing comes back before. */
+    /** Returns when {@link #nextRequest} must be called again if no response arrives first. */
     long wakeAt() {
         long earliest = current != null ? current.overdueAt() : dueAt();
         return switch (state) {
@@ -228,7 +238,7 @@ final class Hold {
         };
     }
 
-    /** Ends what has run out of time. */
+    /** Ends the hold, or abandons its release, if the relevant deadline has passed. */
     void checkDeadlines(long now) {
         switch (state) {
             case HELD -> {
@@ -237,7 +247,7 @@ final class Hold {
                 }
             }
             case WAITING -> {
-                // An answer that is on its way is no failure.
+                // A request that is still in flight does not count as a failure.
                 boolean isReachable = rotation.isResponsive() || failingSince() == NEVER;
                 if (now >= waitDeadline() && isReachable) {
                     end(State.REFUSED, "timeout", now);
@@ -253,14 +263,17 @@ final class Hold {
         }
     }
 
-    /** The user has seen the locks expire. That is final, whatever answers have come since. */
+    /**
+     * Marks the locks as expired. The application has observed the expiry, so it is final even if a renewal has since
+     * succeeded.
+     */
     void expire(long now) {
         if (state == State.HELD) {
             end(State.LOST, "expired", now);
         }
     }
 
-    /** The user releases the locks, or no longer waits for them. */
+    /** Releases the locks, or cancels the wait for them. */
     void release(long now) {
         checkDeadlines(now);
         if (state == State.WAITING || state == State.HELD) {
@@ -268,7 +281,7 @@ final class Hold {
         }
     }
 
-    /** The user no longer needs the locks, but nobody else gets them for this long, even if this program ends. */
+    /** Ends the hold, but leaves the locks held in the cluster for {@code delay}, even if this process exits. */
     void releaseAfter(long delay, long now) {
         checkDeadlines(now);
         if (state == State.HELD) {
@@ -277,7 +290,10 @@ final class Hold {
         }
     }
 
-    /** Handles a response, whose body is its JSON or null. Returns false if a working node would not have sent it. */
+    /**
+     * Handles a response. {@code body} is the parsed JSON, or null. Returns false if a healthy node would not have sent
+     * this response.
+     */
     boolean onResponse(Request request, int status, Object body, long now) {
         if (!isInFlight(request)) {
             return true;
@@ -309,14 +325,14 @@ final class Hold {
         return error.isEmpty() || FINAL_STATUSES.contains(status) && response.get("reason") instanceof String;
     }
 
-    /** A request got no answer, and will get none. */
+    /** Handles a request that failed without a response. */
     void onFailure(Request request, String message, long now) {
         onFailure(request, message, FailureKind.CONNECTION, now);
     }
 
     /**
-     * A connection that had worked was closed. The request is repeated on the same node without a back-off, unless that was just
-     * tried in vain.
+     * Handles the loss of a working connection. The request is retried on the same node without backoff, unless it was
+     * itself such a retry.
      */
     void onDisconnect(Request request, String message, long now) {
         if (request != current || isReconnecting) {
@@ -341,7 +357,10 @@ final class Hold {
         }
     }
 
-    /** The wait limit applies to queueing. The first attempt lasts until a node responds or all of them have failed. */
+    /**
+     * Returns when to stop waiting. The timeout applies to queueing, so the first attempt may outlast it until a node
+     * responds or all nodes have failed.
+     */
     private long waitDeadline() {
         boolean isFirstAttempt = lastResponse.isEmpty() && (hasRequestsInFlight() || !rotation.hasEveryNodeFailed());
         return isFirstAttempt ? Math.max(spec.deadline(), createdAt + FIRST_ATTEMPT_TIMEOUT) : spec.deadline();
@@ -351,7 +370,7 @@ final class Hold {
         return isAwaitingRelease ? createdAt : rotation.failingSince();
     }
 
-    /** When the next request is to be sent. */
+    /** Returns when the next request is due. */
     private long dueAt() {
         if (lastCompleted == null) {
             return mayStart && !isAwaitingRelease ? sendAt : NEVER;
@@ -407,7 +426,7 @@ final class Hold {
         return current;
     }
 
-    /** Does what an answer says. Returns what is wrong with it, or an empty text. */
+    /** Applies a 200 response. Returns an error message if the response is unusable, otherwise an empty string. */
     private String handleSuccess(Request request, Map<?, ?> response, long now) {
         if (isReleasing) {
             return handleReleaseResponse(response);
@@ -440,12 +459,12 @@ final class Hold {
         if (!(response.get("ttl_ms") instanceof Number ttl) || ttl.longValue() <= 0 || granted.isEmpty()) {
             return UNEXPECTED_RESPONSE;
         }
-        // Never longer than was asked for: the end of a release counts on that.
+        // Cap the lease at the requested TTL, because releaseDeadline relies on that bound.
         long leaseEnd = request.sentAt() + Math.min(MILLISECONDS.toNanos(ttl.longValue()), spec.ttl());
         if (state == State.WAITING && leaseEnd <= now) {
             return "the response arrived after the lease had expired";
         }
-        if (state == State.HELD && !granted.equals(tokens)) { // They were taken anew, so they are other locks.
+        if (state == State.HELD && !granted.equals(tokens)) { // Different tokens mean that the original grant was lost.
             end(State.LOST, "unknown", now);
             return "";
         }
@@ -477,7 +496,7 @@ final class Hold {
         return "";
     }
 
-    /** A node has answered. Answers to earlier requests are no news any more. */
+    /** Records a successful response. Responses to earlier requests are ignored from now on. */
     private void recordResponse(Request request) {
         while (!inFlight.isEmpty() && inFlight.firstKey() <= request.number()) {
             inFlight.pollFirstEntry();
@@ -533,7 +552,7 @@ final class Hold {
         current = null;
     }
 
-    /** Returns the tokens of an answer in the order of the request, or none if one is missing. */
+    /** Returns the tokens of a response in request order, or an empty list if any is missing or invalid. */
     private static List<String> parseTokens(Object locks) {
         if (!(locks instanceof List<?> list)) {
             return List.of();

@@ -15,16 +15,19 @@ import java.util.concurrent.ExecutionException;
 import leasehold.client.Hold.State;
 
 /**
- * Carries one hold between its rules, the connections and the user.
+ * Drives a {@link Hold} state machine: sends its requests, feeds it responses, and exposes its status to the
+ * application.
  *
- * <p>Only tasks of the {@link EventLoop} change the {@link Hold}. Other code reads the status that they publish, and sets volatile flags
- * for the next step.
+ * <p>Only {@link EventLoop} tasks modify the {@code Hold}. Other threads read the published status, and set volatile
+ * flags that the next step applies.
  */
 final class HoldDriver {
-    /** The wait of a program that was away for too long, for example suspended, ends like this. It starts again. */
+    /**
+     * The loss reasons of a waiter that was paused for too long, for example by a suspend. Such a waiter queues again.
+     */
     private static final Set<String> REQUEUE_REASONS = Set.of("expired", "unknown");
 
-    /** When it goes on after an unexpected failure. */
+    /** The delay before a step is retried after an unexpected exception. */
     private static final long RETRY_DELAY = SECONDS.toNanos(1);
 
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
@@ -49,30 +52,32 @@ final class HoldDriver {
     private volatile long releaseDelay;
     private volatile boolean isReleaseConfirmed;
 
-    // The rest is confined to the loop.
+    // The remaining fields are confined to the event loop.
     private final List<HoldCall> calls = new ArrayList<>(2);
     private final EventLoop.Timer timer;
     private Hold hold;
-    /** The index in the cluster of the hold's node 0. */
+    /** The index in {@link Cluster#nodes} that corresponds to the hold's node 0. */
     private int nodeOffset;
-    /** Whether it has, or is queued for, a permit of {@link Engine#startPermits}. */
+    /** Whether this hold has, or is queued for, one of the {@link Engine#startPermits}. */
     private boolean isStarting;
-    /** The state in which it last requested a permit of {@link Engine#longPollPermits}, or null. */
+    /** The state in which this hold last requested one of the {@link Engine#longPollPermits}, or null. */
     private State longPollState;
 
     private boolean isOversized;
     private boolean isLossReported;
-    /** The background releases that must end before the first request, or null. */
+    /**
+     * Completes when the background releases that must precede the first request have finished. Null if there are none.
+     */
     private CompletableFuture<Void> earlierReleases;
-    /** Its own background release, or null. */
+    /** This hold's background release, or null. */
     private CompletableFuture<Void> backgroundRelease;
 
     /**
-     * Begins at once.
+     * Creates the hold and starts it immediately.
      *
-     * @param fields those of each request, without the id
-     * @param timeout how long to wait: 0 for a try
-     * @param holderThread the thread that wants the locks, or null if there is none in particular
+     * @param fields the fields that every request shares, excluding the id
+     * @param timeout how long to wait in nanoseconds, or 0 for a try-lock
+     * @param holderThread the acquiring thread, or null for an asynchronous acquire
      */
     HoldDriver(
             Engine engine,
@@ -104,12 +109,15 @@ final class HoldDriver {
         return holderThread;
     }
 
-    /** Completed once the locks are held or refused, on the loop: whatever depends on it must run elsewhere. */
+    /**
+     * Returns a future that completes when the wait ends. It completes on the event loop, so dependent actions must run
+     * on another thread.
+     */
     CompletableFuture<Void> settled() {
         return settled;
     }
 
-    /** Waits until the locks are held or refused. An interrupt takes the request back. */
+    /** Blocks until the locks are granted or the wait fails. An interrupt cancels the request. */
     void await() throws InterruptedException {
         try {
             settled.get();
@@ -121,7 +129,7 @@ final class HoldDriver {
         }
     }
 
-    /** Waits until nothing is left to do, or for this long. An interrupt ends the wait, too. */
+    /** Blocks until the hold is finished, the timeout elapses, or the thread is interrupted. */
     void awaitFinished(long timeout) {
         try {
             finished.await(timeout, NANOSECONDS);
@@ -130,7 +138,7 @@ final class HoldDriver {
         }
     }
 
-    /** Completed in a thread of its own once the locks are lost. */
+    /** Returns a future that completes on a callback thread when the locks are lost. */
     CompletableFuture<Loss> loss() {
         return loss;
     }
@@ -139,13 +147,13 @@ final class HoldDriver {
         return interrupter;
     }
 
-    /** Returns how things are by the clock, which the loop may notice later. */
+    /** Returns the current status, including an expiry or release that the event loop has not processed yet. */
     HoldStatus status() {
-        long now = engine.clock.now(); // First, because the locks may be renewed at any moment.
+        long now = engine.clock.now(); // Read the clock first: a renewal may race with this call.
         var snapshot = status;
         if (snapshot.state() == State.HELD && (isExpired || now >= snapshot.localDeadline())) {
             if (!isExpired) {
-                isExpired = true; // For good, whatever answer comes later.
+                isExpired = true; // Expiry is final, even if a renewal succeeds later.
                 reportLoss();
                 wake();
             }
@@ -163,7 +171,7 @@ final class HoldDriver {
         return status().state() == State.HELD;
     }
 
-    /** Whether the user has the locks, or has not noticed yet that they are about to be released. */
+    /** Returns whether the application holds the locks and has neither released them nor observed their expiry. */
     boolean isInUse() {
         return isNeeded && !isExpired && status.state() == State.HELD;
     }
@@ -172,27 +180,31 @@ final class HoldDriver {
         return status().state() == State.WAITING;
     }
 
-    /** Whether the cluster holds nothing for this any more, as a node has confirmed. */
+    /** Returns whether this hold is known to have no grant or queue position in the cluster. */
     boolean isReleaseConfirmed() {
         return isReleaseConfirmed;
     }
 
-    /** Returns for how long the locks are still held if nothing renews them. */
+    /** Returns the nanoseconds until the local deadline, or 0 if the locks are not held. */
     long remaining() {
         var snapshot = status();
         return snapshot.state() == State.HELD ? Math.max(snapshot.localDeadline() - engine.clock.now(), 0) : 0;
     }
 
-    /** Releases the locks after this time, even if the program has ended by then, or gives up the wait. Returns at once. */
+    /**
+     * Releases the locks after {@code delay}, even if the process has exited by then, or cancels the wait. Does not
+     * block.
+     */
     void release(long delay) {
         releaseDelay = delay;
         isNeeded = false;
         wake();
     }
 
-    /** Like {@code release(0)}, and later holds of the same locks wait for the release. */
+    /** Like {@code release(0)}, but later holds on the same locks wait for the release to finish. */
     void releaseInBackground() {
-        // Queued before the release becomes visible, so that it precedes any hold that is started because of it.
+        // Queue this before the release becomes visible, so that it precedes any hold started in reaction to the
+        // release.
         engine.loop.run(() -> {
             if (!hold.isFinished()) {
                 backgroundRelease = engine.pendingReleases.add(names);
@@ -201,13 +213,13 @@ final class HoldDriver {
         release(0);
     }
 
-    /** Leaves the queue, without an exception for the thread that waits. */
+    /** Cancels the wait without waking the waiting thread. */
     void cancelSilently() {
         suppressesResult = true;
         release(0);
     }
 
-    /** Interrupts the work under the locks, if it can be interrupted. They stay held until it has ended. */
+    /** Interrupts the task that holds the locks, if it is interruptible. The locks stay held until the task ends. */
     void interruptWork() {
         if (isInUse() && interrupter.isArmed()) {
             isAbandoned = true;
@@ -215,7 +227,7 @@ final class HoldDriver {
         }
     }
 
-    /** Takes the locks from a holder that still uses them. */
+    /** Releases the locks even if they are still in use, and reports the loss to the holder. */
     void abandon() {
         if (isNeeded) {
             isAbandoned = true;
@@ -246,7 +258,7 @@ final class HoldDriver {
         step();
     }
 
-    /** Does what is due, and sets the timer for the next step. */
+    /** Advances the state machine, and sets the timer for the next step. */
     private void step() {
         if (finished.getCount() == 0) {
             return;
@@ -254,7 +266,7 @@ final class HoldDriver {
         try {
             advance();
         } catch (RuntimeException | Error error) {
-            timer.setAfter(RETRY_DELAY); // The locks must be renewed even after, for example, a lack of memory.
+            timer.setAfter(RETRY_DELAY); // Keep renewing, even after an OutOfMemoryError.
             throw error;
         }
     }
@@ -295,7 +307,7 @@ final class HoldDriver {
         publish();
     }
 
-    /** Tells the hold what the user has seen and wants. Returns the time. */
+    /** Applies any expiry or release that other threads have flagged. Returns the current time. */
     private long applyUserEvents() {
         long now = engine.clock.now();
         if (isExpired) {
@@ -322,7 +334,7 @@ final class HoldDriver {
         return earlierReleases != null && !earlierReleases.isDone();
     }
 
-    /** A new hold starts at the preferred node. An older one moves to the leader between two requests. */
+    /** Points a new hold at the preferred node. An existing hold moves to the leader between requests. */
     private void chooseNode() {
         var cluster = engine.cluster;
         if (!hold.hasSent()
@@ -335,11 +347,14 @@ final class HoldDriver {
         return engine.cluster.nodes.get((nodeOffset + index) % engine.cluster.nodes.size());
     }
 
-    /** Only plain long polls need a permit. Held locks get at most half, because theirs merely report a loss sooner. */
+    /**
+     * Returns whether the next request may be a long poll. Only long polls over plain HTTP need a permit. Held locks
+     * get at most half of the permits, because their long polls only serve to detect a loss sooner.
+     */
     private boolean mayLongPoll() {
         var state = hold.state();
         if (!hold.isNodeResponsive() || state != State.WAITING && state != State.HELD) {
-            return true; // The next request is no long poll anyway.
+            return true; // The next request will not be a long poll anyway.
         }
         boolean isMultiplexed = node(hold.node()).isMultiplexed() && !isOversized;
         if (isMultiplexed && !hold.hasRequestsInFlight() || state != longPollState) {
@@ -369,7 +384,7 @@ final class HoldDriver {
             isStarting = false;
             engine.startPermits.release(this);
             if (hold.state() == State.FAILED && hold.reason().equals("unreachable")) {
-                engine.startPermits.grantAll(); // The others have to report the outage soon, too.
+                engine.startPermits.grantAll(); // Let the queued holds detect the outage promptly, too.
             }
         }
     }

@@ -4,12 +4,12 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * The state of a hold, for all threads.
+ * An immutable snapshot of a hold's state, which any thread may read.
  *
- * @param localDeadline when the locks expire, if nothing renews them
- * @param tokens in the order of the request, empty until the locks are held
- * @param lastResponse what a node last returned
- * @param error what is wrong with the nodes, or empty
+ * @param localDeadline when the locks expire unless they are renewed
+ * @param tokens the fencing tokens in request order, or empty if the locks have not been granted
+ * @param lastResponse the body of the last response that queued or ended the hold
+ * @param error the most informative failure since the last successful response, or empty
  */
 record HoldStatus(
         Hold.State state,

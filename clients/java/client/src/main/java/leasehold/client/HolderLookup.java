@@ -10,16 +10,19 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeoutException;
 
-/** Looks up who holds a lock, after a wait for it has timed out. */
+/** Looks up the holders of a lock after a wait for it has timed out. */
 final class HolderLookup {
     private static final long TIMEOUT = SECONDS.toNanos(1);
 
     private HolderLookup() {}
 
-    /** Returns the fields of a refusal for the first lock that is held. If no node answers soon, it returns what is known. */
+    /**
+     * Returns the fields of a {@link Refusal} for the first lock that is held. Falls back to the hold's last response
+     * if no lock is held or the lookup fails.
+     */
     static Map<?, ?> find(Engine engine, String namespace, HoldDriver driver) {
         long deadline = System.nanoTime() + TIMEOUT;
-        driver.awaitFinished(TIMEOUT); // Then it does not count as one that waits.
+        driver.awaitFinished(TIMEOUT); // Leave the queue first, so that this hold is not counted as a waiter.
         for (var name : driver.names()) {
             var query = Map.<String, Object>of("namespace", namespace.isEmpty() ? "default" : namespace, "name", name);
             var lock = fetchLock(engine, query, deadline - System.nanoTime());
@@ -54,7 +57,7 @@ final class HolderLookup {
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         } catch (TimeoutException | ExecutionException noResponse) {
-            // The refusal has fewer details then.
+            // The caller falls back to a less detailed result.
         }
         engine.loop.run(call::cancel);
         return null;

@@ -8,17 +8,17 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 
 /**
- * Resolves a host name in the background. Only the first lookup is awaited, because a name server may take longer than a lock
- * lasts without a renewal. Confined to the loop.
+ * Resolves a host name in the background. Requests wait only for the first successful lookup, because a DNS query may
+ * take longer than a lock's TTL. Confined to the event loop.
  */
 final class HostResolver {
     interface Lookup {
         InetAddress[] resolve(String name) throws UnknownHostException;
     }
 
-    /** The shortest time between lookups, for a host that is being connected to. */
+    /** The minimum interval between lookups while the client is connecting to the host. */
     static final long REFRESH_INTERVAL_MIN = TimeUnit.MILLISECONDS.toNanos(500);
-    /** The time between lookups for any other host, which may move in the meantime. */
+    /** The interval between periodic lookups, which detect address changes. */
     static final long REFRESH_INTERVAL = TimeUnit.SECONDS.toNanos(60);
 
     private final String name;
@@ -38,12 +38,12 @@ final class HostResolver {
         this.onAddresses = onAddresses;
     }
 
-    /** Returns why the last lookup failed. */
+    /** Returns the error message of the last failed lookup. */
     String error() {
         return error;
     }
 
-    /** Runs a task once addresses are known or a lookup has failed, which may be at once. */
+    /** Runs a task once addresses are known or a lookup has failed. The task may run immediately. */
     void whenResolved(Runnable task) {
         refresh(REFRESH_INTERVAL_MIN);
         if (isResolving && !hasAddresses) {
@@ -53,7 +53,7 @@ final class HostResolver {
         }
     }
 
-    /** Starts a lookup if the last one is at least this old. */
+    /** Starts a lookup unless one is running or the last one finished less than {@code intervalMin} ago. */
     void refresh(long intervalMin) {
         if (!isResolving && loop.clock.now() - resolvedAt >= intervalMin) {
             try {
@@ -77,7 +77,7 @@ final class HostResolver {
     private void finish(List<InetAddress> addresses) {
         isResolving = false;
         resolvedAt = loop.clock.now();
-        if (addresses.isEmpty()) { // The known addresses stay in use: the host may still be there.
+        if (addresses.isEmpty()) { // Keep the previous addresses, which may still be valid.
             error = "cannot resolve the host name";
         } else {
             hasAddresses = true;

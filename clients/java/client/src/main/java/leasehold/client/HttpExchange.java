@@ -5,14 +5,16 @@ import java.net.SocketException;
 import java.util.Arrays;
 import java.util.List;
 
-/** A plain HTTP request, which occupies a thread and a connection until its response arrives or it is cancelled. */
+/**
+ * A plain HTTP request. It occupies a thread and a connection until the response arrives or the request is cancelled.
+ */
 final class HttpExchange implements Call.Transport {
     private record Response(int status, Object body) {}
 
     private final Call call;
     private final Node node;
     private final Endpoint endpoint;
-    /** The connection that a cancellation closes. Guarded by this. */
+    /** The connection to close on cancellation. Guarded by {@code this}. */
     private TcpConnection activeConnection;
 
     private boolean isConnecting;
@@ -23,7 +25,7 @@ final class HttpExchange implements Call.Transport {
         node = call.node;
     }
 
-    /** Call it on the loop. */
+    /** Must be called on the event loop. */
     static void start(Call call, Endpoint endpoint) {
         var exchange = new HttpExchange(call, endpoint);
         call.transport = exchange;
@@ -100,7 +102,7 @@ final class HttpExchange implements Call.Transport {
             try {
                 return roundTrip(request, idle, false);
             } catch (IOException closed) {
-                // A healthy node may have closed the idle connection just now.
+                // Even a healthy node may have just closed the idle connection. Retry on a new one.
             }
         }
         return roundTrip(request, new TcpConnection(), true);
@@ -129,7 +131,7 @@ final class HttpExchange implements Call.Transport {
         }
     }
 
-    /** Sets the connection that a cancellation closes. Returns false if the request is cancelled already. */
+    /** Sets the connection to close on cancellation. Returns false if the request is already cancelled. */
     private synchronized boolean attach(TcpConnection connection) {
         activeConnection = connection;
         return !call.isDone();

@@ -16,7 +16,7 @@ import java.util.regex.Pattern;
 /**
  * The status line and header fields of an HTTP/1.x response, which determine how its body is framed (RFC 9112).
  *
- * @param fields by lower-case name. The values of a repeated field are joined with commas
+ * @param fields the header values by lowercase name; values of a repeated header are joined with commas
  */
 record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
     private static final int BODY_BYTES_MAX = 1 << 20;
@@ -25,7 +25,7 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
     private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.\\d \\d{3}( .*)?", Pattern.DOTALL);
     private static final String NOT_HTTP = "the response is not HTTP/1.1";
 
-    /** Returns the head of a request, with these additional header lines. */
+    /** Encodes a request line and headers, followed by the extra header {@code lines}. */
     static byte[] encodeRequest(String method, NodeAddress address, String path, String secret, String lines) {
         var authorization = secret.isEmpty() ? "" : "Authorization: Bearer " + secret + "\r\n";
         return (method + " " + address.prefix() + path + " HTTP/1.1\r\nHost: " + address.authority()
@@ -33,11 +33,11 @@ record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
                 .getBytes(ISO_8859_1);
     }
 
-    /** Reads from a buffered stream, and skips interim responses other than 101. */
+    /** Reads a response head from a buffered stream, skipping interim responses other than 101. */
     static HttpHead read(InputStream in) throws IOException {
         while (true) {
             var line = readLine(in);
-            if (line.isEmpty()) { // Some servers send a line end after a body.
+            if (line.isEmpty()) { // Some servers send an extra CRLF after a body.
                 line = readLine(in);
             }
             if (!STATUS_LINE.matcher(line).matches()) {

@@ -1,6 +1,6 @@
 package leasehold.client;
 
-/** Interrupts a thread when a lock is lost, and never after the lock was closed. */
+/** Interrupts a thread when its lock is lost, but never after the lock has been closed. */
 final class Interrupter {
     private Thread thread;
     private boolean isTriggered;
@@ -25,7 +25,10 @@ final class Interrupter {
         }
     }
 
-    /** What the thread does next has nothing to do with the lock, so it does not inherit the interrupt. */
+    /**
+     * Prevents future interrupts. When called on the target thread, also clears an interrupt that this object sent, so
+     * that it does not leak into unrelated work.
+     */
     synchronized void disarm() {
         if (isSent && thread == Thread.currentThread()) {
             Thread.interrupted();

@@ -6,10 +6,11 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Reads and writes JSON. Objects are maps, arrays are lists, whole numbers are {@code Long}, and others {@code Double}.
+ * Reads and writes JSON. Objects map to {@code Map}, arrays to {@code List}, integers to {@code Long}, and other
+ * numbers to {@code Double}.
  */
 final class Json {
-    /** Deeper values come from no node. */
+    /** The nesting limit. Nodes never send values nested this deeply. */
     private static final int DEPTH_MAX = 64;
 
     private final String text;
@@ -19,7 +20,7 @@ final class Json {
         this.text = text;
     }
 
-    /** Throws an {@link IllegalArgumentException} if the text is not JSON. */
+    /** Parses JSON. Throws an {@link IllegalArgumentException} if the text is malformed. */
     static Object read(String text) {
         var reader = new Json(text);
         var value = reader.readValue(0);
@@ -30,7 +31,7 @@ final class Json {
         return value;
     }
 
-    /** Returns null if the text is not JSON. */
+    /** Like {@link #read}, but returns null if the text is malformed. */
     static Object readOrNull(String text) {
         try {
             return read(text);
@@ -258,7 +259,10 @@ final class Json {
         text.append(string.substring(copied)).append('"');
     }
 
-    /** Returns whether a character stands for itself in a string. Surrogates are escaped, because a lone one has no UTF-8 form. */
+    /**
+     * Returns whether a character can appear unescaped in a string. Surrogates are escaped, because a lone surrogate
+     * has no UTF-8 encoding.
+     */
     private static boolean needsNoEscape(char character) {
         return character >= ' ' && character != '"' && character != '\\' && !Character.isSurrogate(character);
     }

@@ -6,7 +6,10 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/** Connects to all other addresses while the preferred node is a follower, and switches to the leader. Confined to the loop. */
+/**
+ * Probes all other endpoints while the preferred node is a follower, and switches to the leader. Confined to the event
+ * loop.
+ */
 final class LeaderSearch {
     private static final long BACKOFF_MIN = SECONDS.toNanos(1);
     private static final long BACKOFF_MAX = SECONDS.toNanos(30);
@@ -21,13 +24,13 @@ final class LeaderSearch {
         nextRound = loop.newTimer(this::startRound);
     }
 
-    /** Call it after each message of any connection. */
+    /** Must be called after every message on any connection. */
     void onMessage(Connection connection) {
         if (connection == cluster.preferred().connection()) {
             if (!connection.isLeader() && !nextRound.isSet()) {
                 startRound();
             } else if (connection.isLeader() && connection.hasResponded() && backoff > BACKOFF_MIN) {
-                // Only now, so that the search backs off from a node that claims to lead and serves nothing.
+                // Reset the backoff only after a response: a node may claim to be the leader but serve no requests.
                 backoff = BACKOFF_MIN;
                 nextRound.setAfter(backoff);
             }

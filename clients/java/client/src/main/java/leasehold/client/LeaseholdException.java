@@ -1,6 +1,6 @@
 package leasehold.client;
 
-/** Any failure to acquire or keep a lock. */
+/** The base class for failures to acquire or keep a lock. */
 public class LeaseholdException extends RuntimeException {
     private static final long serialVersionUID = 1;
 

@@ -2,7 +2,7 @@ package leasehold.client;
 
 import java.io.Serializable;
 
-/** A client that holds a lock, as others see it. */
+/** A holder of a lock, as reported to other clients. */
 public final class LockHolder implements Serializable {
     private static final long serialVersionUID = 1;
 
@@ -16,7 +16,7 @@ public final class LockHolder implements Serializable {
         this.token = token;
     }
 
-    /** Returns the name of the holder: by default {@code user@host:pid}. */
+    /** Returns the holder's name, which is {@code user@host:pid} by default. */
     public String owner() {
         return owner;
     }
@@ -25,7 +25,7 @@ public final class LockHolder implements Serializable {
         return metadata;
     }
 
-    /** Returns the fencing token of the holder. */
+    /** Returns the holder's fencing token. */
     public long token() {
         return token;
     }

@@ -1,6 +1,6 @@
 package leasehold.client;
 
-/** The lock is no longer held, and others may have acquired it. */
+/** Thrown when a lock is no longer held. Another client may have acquired it. */
 public final class LockLostException extends LeaseholdException {
     private static final long serialVersionUID = 1;
 
@@ -11,7 +11,7 @@ public final class LockLostException extends LeaseholdException {
         this.loss = loss;
     }
 
-    /** Returns how the lock was lost. */
+    /** Returns the details of the loss. */
     public Loss loss() {
         return loss;
     }

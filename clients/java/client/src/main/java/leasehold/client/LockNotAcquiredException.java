@@ -1,6 +1,6 @@
 package leasehold.client;
 
-/** Others hold the lock, and the request did not wait any longer. */
+/** Thrown when a lock is unavailable and the request cannot wait for it any longer. */
 public final class LockNotAcquiredException extends LeaseholdException {
     private static final long serialVersionUID = 1;
 
@@ -11,7 +11,7 @@ public final class LockNotAcquiredException extends LeaseholdException {
         this.refusal = refusal;
     }
 
-    /** Returns who holds the lock. */
+    /** Returns the lock's holders and number of waiters. */
     public Refusal refusal() {
         return refusal;
     }

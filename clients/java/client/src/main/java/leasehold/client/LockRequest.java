@@ -10,17 +10,17 @@ import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * Describes one or several locks, which are acquired together or not at all. It never changes: each method returns a new
- * request, which can be used any number of times.
+ * A request for one or more locks, which are acquired together or not at all. Requests are immutable and reusable: each
+ * configuration method returns a new request.
  */
 public final class LockRequest {
-    /** Work under a lock, without a result. */
+    /** A task that runs while a lock is held, and returns no result. */
     @FunctionalInterface
     public interface Work<E extends Exception> {
         void run(HeldLock lock) throws E;
     }
 
-    /** Work under a lock, with a result. */
+    /** A task that runs while a lock is held, and returns a result. */
     @FunctionalInterface
     public interface Task<T, E extends Exception> {
         T call(HeldLock lock) throws E;
@@ -54,59 +54,59 @@ public final class LockRequest {
         this.ttl = ttl;
     }
 
-    /** Adds a lock that only one client holds at a time. */
+    /** Adds an exclusive lock, which has one holder at a time. */
     public LockRequest exclusive(String name) {
         return withLock(name, name);
     }
 
-    /** Adds a lock that is held together with others who share it. */
+    /** Adds a shared lock, which can have several holders at a time. */
     public LockRequest shared(String name) {
         return withLock(name, Map.of("name", name, "mode", "shared"));
     }
 
-    /** Adds a semaphore: all its holders together have at most {@code limit} permits. */
+    /** Adds permits of a semaphore, whose holders can have at most {@code limit} permits in total. */
     public LockRequest permits(String name, int permits, int limit) {
         return withLock(name, Map.of("name", name, "permits", permits, "limit", limit));
     }
 
-    /** Sets how long the lock stays held after a crash, a pause or loss of contact. */
+    /** Sets how long the lock stays held after a crash, a pause or a loss of connectivity. */
     public LockRequest ttl(Duration value) {
         return new LockRequest(engine, settings, names, locks, options, Settings.validateTtl(value));
     }
 
-    /** Returns how long the lock stays held after a crash, a pause or loss of contact. */
+    /** Returns how long the lock stays held after a crash, a pause or a loss of connectivity. */
     public Duration ttl() {
         return ttl;
     }
 
-    /** Sets the name of the holder that others see. */
+    /** Sets the holder name that other clients see. */
     public LockRequest owner(String owner) {
         return withOption("owner", owner);
     }
 
-    /** Sets a text that others see beside the owner. */
+    /** Sets free-form text that other clients see along with the owner. */
     public LockRequest metadata(String metadata) {
         return withOption("metadata", metadata);
     }
 
-    /** Lets nobody acquire the lock for this long after it was lost, so that its last holder has time to notice. */
+    /** Sets how long the lock cannot be acquired after it is lost, which gives the previous holder time to notice. */
     public LockRequest lockDelay(Duration delay) {
         return withOption("lock_delay_ms", delay.toMillis());
     }
 
     /**
-     * Names the thread or task that asks, which waits for one lock at a time. If such tasks would wait for each other forever, one
-     * of them gets a {@link LockNotAcquiredException}. Its message shows the cycle.
+     * Enables deadlock detection by naming the requesting thread or task, which must wait for one lock at a time. If
+     * actors deadlock, one of them gets a {@link LockNotAcquiredException} whose message shows the cycle.
      */
     public LockRequest actor(String name) {
         return withOption(ACTOR, name);
     }
 
     /**
-     * Waits in the queue until the lock is held, and does the work in the calling thread, which is interrupted if the lock is
-     * lost. Then it releases the lock.
+     * Acquires the lock, runs the work on the calling thread, and releases the lock. The thread is interrupted if the
+     * lock is lost.
      *
-     * @throws LockLostException if the lock was lost before the work ended. Its cause is what the work has thrown since
+     * @throws LockLostException if the lock was lost before the work finished; any exception from the work is the cause
      * @throws InterruptedException if the thread is interrupted for another reason
      */
     public <E extends Exception> void run(Work<E> work) throws E, InterruptedException {
@@ -116,7 +116,7 @@ public final class LockRequest {
         });
     }
 
-    /** Does the same as {@link #run}, and returns the result of the work. */
+    /** Like {@link #run}, but returns the task's result. */
     public <T, E extends Exception> T call(Task<T, E> task) throws E, InterruptedException {
         var lock = acquire().interruptOnLoss();
         T result;
@@ -131,10 +131,10 @@ public final class LockRequest {
     }
 
     /**
-     * Waits in the queue until the lock is held.
+     * Blocks until the lock is acquired.
      *
-     * @throws InterruptedException if the thread is interrupted. Then it has left the queue
-     * @throws ClusterUnavailableException if no node answers for 10 s
+     * @throws InterruptedException if the thread is interrupted, which removes the request from the queue
+     * @throws ClusterUnavailableException if no node responds for 10 s
      */
     public HeldLock acquire() throws InterruptedException {
         if (Thread.interrupted()) {
@@ -145,14 +145,14 @@ public final class LockRequest {
         return toHeldLock(driver);
     }
 
-    /** Waits in the queue until the lock is held, whether the thread is interrupted or not. */
+    /** Like {@link #acquire}, but keeps waiting if the thread is interrupted. */
     public HeldLock acquireUninterruptibly() {
         var driver = startHold(Hold.NEVER, Thread.currentThread());
         driver.settled().join();
         return toHeldLock(driver);
     }
 
-    /** Returns a future for the lock. Cancelling it leaves the queue. */
+    /** Acquires the lock asynchronously. Cancelling the future removes the request from the queue. */
     public CompletableFuture<HeldLock> acquireAsync() {
         var driver = startHold(Hold.NEVER, null);
         var lock = new CompletableFuture<HeldLock>();
@@ -177,9 +177,9 @@ public final class LockRequest {
     }
 
     /**
-     * Acquires the lock if it is free.
+     * Acquires the lock if it is free, without queueing.
      *
-     * @throws ClusterUnavailableException if no node answers for 3 s
+     * @throws ClusterUnavailableException if no node responds within 3 s
      */
     public Attempt tryAcquire() {
         var driver = startHold(0, Thread.currentThread());
@@ -188,10 +188,11 @@ public final class LockRequest {
     }
 
     /**
-     * Waits in the queue for this time at most. A free lock is acquired however short the time is.
+     * Waits up to {@code timeout} for the lock. A free lock is acquired no matter how short the timeout is.
      *
-     * @throws InterruptedException if the thread is interrupted. Then it has left the queue
-     * @throws ClusterUnavailableException if no node has responded by then (a slow one gets 3 s), or for 10 s
+     * @throws InterruptedException if the thread is interrupted, which removes the request from the queue
+     * @throws ClusterUnavailableException if no node responds within the timeout (a slow node gets at least 3 s), or if
+     *     no node responds for 10 s
      */
     public Attempt tryAcquire(Duration timeout) throws InterruptedException {
         if (Thread.interrupted()) {
@@ -261,7 +262,7 @@ public final class LockRequest {
         return new Attempt(null, Outcomes.toRefusal(names, HolderLookup.find(engine, settings.namespace(), driver)));
     }
 
-    /** Returns the names of the locks, for messages. */
+    /** Returns the comma-separated lock names. */
     @Override
     public String toString() {
         return String.join(", ", names);

@@ -9,7 +9,7 @@ import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocketFactory;
 
 /**
- * The locks of a Leasehold cluster. A program needs one such object, and all its threads can use it.
+ * A client for a Leasehold cluster. It is thread-safe, and an application needs only one instance.
  *
  * <pre>{@code
  * try (var lock = locks.acquire("orders")) {
@@ -28,7 +28,7 @@ public final class Locks implements AutoCloseable {
         request = new LockRequest(engine, settings);
     }
 
-    /** Returns a client for the cluster that the environment names: see {@link Builder}. */
+    /** Returns a client configured from environment variables. See {@link Builder} for the variables. */
     public static Locks fromEnvironment() {
         return builder().build();
     }
@@ -38,20 +38,20 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
-     * Waits in the queue until the lock is held.
+     * Blocks until the lock is acquired.
      *
-     * @throws InterruptedException if the thread is interrupted. Then it has left the queue
-     * @throws ClusterUnavailableException if no node answers for 10 s
+     * @throws InterruptedException if the thread is interrupted, which removes the request from the queue
+     * @throws ClusterUnavailableException if no node responds for 10 s
      */
     public HeldLock acquire(String name) throws InterruptedException {
         return exclusive(name).acquire();
     }
 
     /**
-     * Waits in the queue until the lock is held, and does the work in the calling thread, which is interrupted if the lock is
-     * lost. Then it releases the lock.
+     * Acquires the lock, runs the work on the calling thread, and releases the lock. The thread is interrupted if the
+     * lock is lost.
      *
-     * @throws LockLostException if the lock was lost before the work ended. Its cause is what the work has thrown since
+     * @throws LockLostException if the lock was lost before the work finished; any exception from the work is the cause
      * @throws InterruptedException if the thread is interrupted for another reason
      */
     public <E extends Exception> void run(String name, LockRequest.Work<E> work) throws E, InterruptedException {
@@ -59,30 +59,31 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
-     * Acquires the lock if it is free.
+     * Acquires the lock if it is free, without queueing.
      *
-     * @throws ClusterUnavailableException if no node answers for 3 s
+     * @throws ClusterUnavailableException if no node responds within 3 s
      */
     public Attempt tryAcquire(String name) {
         return exclusive(name).tryAcquire();
     }
 
     /**
-     * Waits in the queue for this time at most. A free lock is acquired however short the time is.
+     * Waits up to {@code timeout} for the lock. A free lock is acquired no matter how short the timeout is.
      *
-     * @throws InterruptedException if the thread is interrupted. Then it has left the queue
-     * @throws ClusterUnavailableException if no node has responded by then (a slow one gets 3 s), or for 10 s
+     * @throws InterruptedException if the thread is interrupted, which removes the request from the queue
+     * @throws ClusterUnavailableException if no node responds within the timeout (a slow node gets at least 3 s), or if
+     *     no node responds for 10 s
      */
     public Attempt tryAcquire(String name, Duration timeout) throws InterruptedException {
         return exclusive(name).tryAcquire(timeout);
     }
 
-    /** Returns the lock as a {@link java.util.concurrent.locks.Lock}. */
+    /** Returns a {@link java.util.concurrent.locks.Lock} view of the named lock. */
     public ClusterLock lock(String name) {
         return new ClusterLock(exclusive(name));
     }
 
-    /** Returns a request for these locks, all or none. */
+    /** Returns a request for exclusive locks, which are acquired together or not at all. */
     public LockRequest exclusive(String... names) {
         var combined = request;
         for (var name : names) {
@@ -91,28 +92,31 @@ public final class Locks implements AutoCloseable {
         return combined;
     }
 
-    /** Returns a request for a lock that is held together with others who share it. */
+    /** Returns a request for a shared lock, which can have several holders at a time. */
     public LockRequest shared(String name) {
         return request.shared(name);
     }
 
-    /** Returns a request for permits of a semaphore: all its holders together have at most {@code limit} of them. */
+    /** Returns a request for permits of a semaphore, whose holders can have at most {@code limit} permits in total. */
     public LockRequest permits(String name, int permits, int limit) {
         return request.permits(name, permits, limit);
     }
 
-    /** Returns the index of the node at which new holds start. */
+    /** Returns the index of the preferred node. */
     int node() {
         return engine.cluster.preferredIndex();
     }
 
-    /** Releases all locks that were acquired here, and waits for background releases. If one is still in use, its loss is reported. */
+    /**
+     * Releases all of this client's locks, and waits for background releases. Locks that are still in use are reported
+     * as lost.
+     */
     @Override
     public void close() {
         engine.close();
     }
 
-    /** The settings of a client. What is not set comes from the environment. */
+    /** Builds a client. Options that are not set default to their environment variables. */
     public static final class Builder {
         private final Map<String, String> environment;
         private final List<String> nodes = new ArrayList<>();
@@ -137,56 +141,59 @@ public final class Locks implements AutoCloseable {
         }
 
         /**
-         * Names the file with the certificate of the cluster, which {@code leasehold secret ca} prints. Then addresses without a
-         * scheme are reached over TLS. Default: {@code LEASEHOLD_TLS_CA}.
+         * Sets the file with the cluster's CA certificate, as printed by {@code leasehold secret ca}. Addresses without
+         * a scheme then use TLS. Default: {@code LEASEHOLD_TLS_CA}.
          */
         public Builder tlsCa(Path certificate) {
             tls = Tls.socketFactoryTrusting(certificate);
             return this;
         }
 
-        /** Sets the TLS of your company in place of {@link #tlsCa}. */
+        /** Sets a custom TLS context to use instead of {@link #tlsCa}. */
         public Builder sslContext(SSLContext context) {
             tls = context.getSocketFactory();
             return this;
         }
 
         /**
-         * Sets the access token, which is only sent over TLS or to this machine. Default: the one in the file that {@code
-         * LEASEHOLD_TOKEN_FILE} names, or {@code LEASEHOLD_TOKEN}.
+         * Sets the access token, which is sent only over TLS or to a loopback address. Default: the contents of
+         * {@code LEASEHOLD_TOKEN_FILE}, or else {@code LEASEHOLD_TOKEN}.
          */
         public Builder token(String accessToken) {
             token = AccessToken.fromString(accessToken);
             return this;
         }
 
-        /** Names a file with the access token. It is read again when the cluster rejects the token, and may be missing at first. */
+        /**
+         * Sets a file that contains the access token. The file need not exist yet, and is reloaded when the cluster
+         * rejects the token.
+         */
         public Builder tokenFile(Path file) {
             token = AccessToken.fromFile(file);
             return this;
         }
 
-        /** Default: {@code LEASEHOLD_NAMESPACE}, or {@code default}. */
+        /** Sets the namespace of the locks. Default: {@code LEASEHOLD_NAMESPACE}, or {@code default}. */
         public Builder namespace(String name) {
             namespace = name;
             return this;
         }
 
-        /** Sets the name of the holder that others see. Default: {@code user@host:pid}. */
+        /** Sets the holder name that other clients see. Default: {@code user@host:pid}. */
         public Builder owner(String name) {
             owner = name;
             return this;
         }
 
-        /** Sets how long a lock stays held after a crash, a pause or loss of contact. Default: 30 s. */
+        /** Sets how long a lock stays held after a crash, a pause or a loss of connectivity. Default: 30 s. */
         public Builder ttl(Duration value) {
             ttl = Settings.validateTtl(value);
             return this;
         }
 
         /**
-         * Sets how long a JVM that shuts down waits for work under a lock. Then it releases the lock. Default: 3 s. Spring
-         * applications are given the time that they need: they close this client when their work has ended.
+         * Sets how long JVM shutdown waits for holders to finish before it releases their locks. Default: 3 s. The
+         * limit does not apply to Spring's own shutdown, which closes this client once the application has stopped.
          */
         public Builder shutdownGrace(Duration value) {
             shutdownGrace = value;

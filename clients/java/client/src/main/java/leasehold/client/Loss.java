@@ -2,23 +2,23 @@ package leasehold.client;
 
 import java.io.Serializable;
 
-/** How a lock was lost. */
+/** Describes how a lock was lost. */
 public final class Loss implements Serializable {
     private static final long serialVersionUID = 1;
 
-    /** Why it was lost. Later versions may add values. */
+    /** The reason for a loss. Later versions may add values. */
     public enum Reason {
-        /** It was not renewed in time: no node was reachable, or the program or its machine was suspended. */
+        /** The lock was not renewed in time: no node was reachable, or the process or machine was suspended. */
         EXPIRED,
-        /** An operator force-released it. */
+        /** An operator force-released the lock. */
         FORCED,
-        /** Its request was cancelled. */
+        /** The lock request was cancelled. */
         CANCELLED,
-        /** An operator closed its session. */
+        /** An operator closed the lock's session. */
         SESSION_CLOSED,
-        /** The client was closed, or the JVM shuts down. */
+        /** The client was closed, or the JVM is shutting down. */
         RELEASED,
-        /** The cluster has no record of it any more. */
+        /** The cluster no longer has a record of the lock. */
         UNKNOWN
     }
 
@@ -36,12 +36,12 @@ public final class Loss implements Serializable {
         return reason;
     }
 
-    /** Returns the reason that an operator gave for a force-release, or an empty text. */
+    /** Returns the operator's note for a force-release, or an empty string. */
     public String note() {
         return note;
     }
 
-    /** Returns a message with the names of the locks and the reason. */
+    /** Returns a message with the lock names and the reason. */
     @Override
     public String toString() {
         return message;

@@ -5,7 +5,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 
-/** A node's message on the WebSocket. */
+/** A WebSocket message from a node. */
 record Message(boolean isLeader, List<Response> responses) {
     record Response(long number, int status, Object body) {}
 

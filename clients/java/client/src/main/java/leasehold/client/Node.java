@@ -7,9 +7,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 
-/** One configured address. It picks the IP address and the transport for each request. Confined to the loop. */
+/** One configured node address. Selects the endpoint and the transport for each request. Confined to the event loop. */
 final class Node {
-    /** An IP address that was demoted is not returned to for this long, which bounds the rate of new connections. */
+    /** A demoted endpoint is not selected again for this long, which limits the rate of new connections. */
     private static final long DEMOTION_COOLDOWN = TimeUnit.SECONDS.toNanos(1);
 
     final Cluster cluster;
@@ -18,9 +18,9 @@ final class Node {
     final AccessToken token;
 
     private final HostResolver host;
-    /** The first one is in use. */
+    /** The node's IP addresses in order of preference. */
     private final List<Endpoint> endpoints = new ArrayList<>();
-    /** The WebSocket for new requests, which may still be opening, or null. */
+    /** The WebSocket for new requests, or null. Its handshake may still be in progress. */
     private Connection connection;
 
     Node(Cluster cluster, EventLoop loop, NodeAddress address, AccessToken token, HostResolver.Lookup lookup) {
@@ -44,7 +44,7 @@ final class Node {
         return connection != null && connection.isOpen();
     }
 
-    /** Sends a request. Its outcome is reported in a later task of the loop. */
+    /** Sends a request. The outcome is reported in a later event loop task. */
     void send(Call call) {
         call.transport = null;
         if (endpoints.isEmpty()) {
@@ -67,7 +67,7 @@ final class Node {
         }
     }
 
-    /** Sends a request again that its carrier never transmitted. */
+    /** Resubmits a request that its transport never transmitted. */
     void reroute(Call call) {
         if (!call.isDone()) {
             send(call);
@@ -82,7 +82,7 @@ final class Node {
         host.refresh(HostResolver.REFRESH_INTERVAL);
     }
 
-    /** Sends new requests over this open connection. */
+    /** Makes an open connection the one that new requests use. */
     void activate(Connection opened) {
         connection = opened;
         opened.endpoint.usesFallback = false;
@@ -92,14 +92,14 @@ final class Node {
         cluster.onWebSocketOpen.run();
     }
 
-    /** The connection takes no more requests. */
+    /** Stops routing new requests to a connection. */
     void detach(Connection retired) {
         if (connection == retired) {
             connection = null;
         }
     }
 
-    /** Turns away from an IP address that is silent or responds with errors, and replaces its connection. */
+    /** Deprioritizes an endpoint that is unresponsive or returns errors, and retires its connection. */
     void demote(Endpoint endpoint) {
         if (endpoint != activeEndpoint()) {
             return;
@@ -114,15 +114,15 @@ final class Node {
         endpoint.demotedAt = now;
         endpoint.closeIdle(0);
         moveToEnd(endpoint);
-        // A handshake with the only address goes on in the background: it may merely be slow.
+        // If this is the only endpoint, let a pending handshake continue: it may just be slow.
         if (connection != null && (connection.isOpen() || next != endpoint)) {
             connection.retire();
         }
     }
 
-    /** No TCP or TLS connection could be made. The requests try the other IP addresses before they fail. */
+    /** Handles a failure to establish TCP or TLS. Each request tries the other endpoints before it fails. */
     void reportConnectFailure(Endpoint endpoint, List<Call> calls, String message) {
-        endpoint.usesFallback = false; // Whatever listens there next may support the upgrade.
+        endpoint.usesFallback = false; // The next server on this address may support WebSockets.
         moveToEnd(endpoint);
         host.refresh(HostResolver.REFRESH_INTERVAL_MIN);
         for (var call : calls) {
@@ -135,7 +135,7 @@ final class Node {
         }
     }
 
-    /** Adds to the body of a 401 why no token, or an old one, was sent. */
+    /** Adds the token file's error, if any, to the body of a 401, to explain why the token was missing or stale. */
     Object explainRejection(Object body) {
         var error = token.error();
         if (error.isEmpty() || !(body instanceof Map<?, ?> fields)) {
@@ -158,7 +158,7 @@ final class Node {
         return hasConnections;
     }
 
-    /** Closes every connection once its requests have ended. */
+    /** Closes each connection once its pending requests have completed. */
     void disconnect() {
         if (connection != null) {
             connection.retire();
@@ -190,7 +190,7 @@ final class Node {
         }
     }
 
-    /** Keeps the order of known addresses. New ones go before those that were demoted. */
+    /** Updates the endpoints after a lookup. Existing ones keep their order, and new ones precede demoted ones. */
     private void setAddresses(List<InetAddress> addresses) {
         for (var endpoint : List.copyOf(endpoints)) {
             if (!addresses.contains(endpoint.ip)) {

@@ -18,8 +18,8 @@ record NodeAddress(String host, int port, String prefix, SSLSocketFactory tls) {
             Pattern.compile("(?:([^:/]*)://)?(\\[[0-9A-Fa-f:.]+]|[\\w.-]+)(?::([^:/]*))?(/[!-~]*)?");
 
     /**
-     * Parses a list of {@code [http://|https://]HOST[:PORT][/PREFIX]}. Without a scheme, TLS is used if a factory is given. Errors
-     * do not quote the list, because it may contain a password.
+     * Parses a list of {@code [http://|https://]HOST[:PORT][/PREFIX]}. An entry without a scheme uses TLS if
+     * {@code tls} is not null. Error messages do not quote the list, because it may contain a password.
      */
     static List<NodeAddress> parseList(String list, SSLSocketFactory tls) {
         if (list.contains("@")) { // Checked first, because a password may contain a separator.
@@ -67,7 +67,7 @@ record NodeAddress(String host, int port, String prefix, SSLSocketFactory tls) {
                 + ": use [http://|https://]HOST[:PORT][/PREFIX]");
     }
 
-    /** Returns whether requests are encrypted or stay on this machine. */
+    /** Returns whether requests are encrypted or go to a loopback address. */
     boolean isSafeForToken() {
         return tls != null
                 || host.equalsIgnoreCase("localhost")

@@ -2,7 +2,7 @@ package leasehold.client;
 
 import java.util.concurrent.TimeUnit;
 
-/** Which node is asked next, and after which pause. */
+/** Selects the node for a hold's next request, and the backoff after failures. */
 final class NodeRotation {
     static final long BACKOFF_MIN = TimeUnit.MILLISECONDS.toNanos(50);
 
@@ -20,22 +20,22 @@ final class NodeRotation {
         return node;
     }
 
-    /** Whether the node has answered the last request, so that it may be asked to delay an answer. */
+    /** Returns whether the current node responded to the last request, which makes it eligible for long polls. */
     boolean isResponsive() {
         return isResponsive;
     }
 
-    /** Since when no node has answered. */
+    /** Returns the time of the first failure since the last response, or {@link Hold#NEVER}. */
     long failingSince() {
         return failingSince;
     }
 
-    /** Whether every node has failed since the last response. */
+    /** Returns whether every node has failed since the last response. */
     boolean hasEveryNodeFailed() {
         return failures >= nodeCount;
     }
 
-    /** The node's connection was closed, so the node must respond again before it gets a long poll. */
+    /** Records that the connection was closed. The node must respond again before it is sent a long poll. */
     void recordDisconnect() {
         isResponsive = false;
     }
@@ -47,9 +47,12 @@ final class NodeRotation {
         failingSince = Hold.NEVER;
     }
 
-    /** Returns how long to pause. There is a pause only after each round through all nodes, twice as long each time. */
+    /**
+     * Records a failure and returns the backoff. The backoff applies only after a full round through all nodes, and
+     * doubles with each round.
+     */
     long recordFailure(int index, long now, long backoffMax) {
-        if (index == node) { // Otherwise another one has answered late.
+        if (index == node) { // Otherwise a late response has already selected another node.
             node = (index + 1) % nodeCount;
         }
         isResponsive = false;
@@ -59,7 +62,7 @@ final class NodeRotation {
         return failures % nodeCount == 0 ? Math.min(BACKOFF_MIN << Math.min(rounds - 1, 10), backoffMax) : 0;
     }
 
-    /** The next request is about something else, and no pause is due for it. */
+    /** Resets the backoff, so that earlier failures do not delay the release. */
     void resetBackoff() {
         failures = 0;
     }

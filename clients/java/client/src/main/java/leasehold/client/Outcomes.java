@@ -6,7 +6,7 @@ import java.util.Map;
 import java.util.stream.Collectors;
 import leasehold.client.Hold.State;
 
-/** What users get to read about a hold that has ended. */
+/** Converts the status of an ended hold into public result objects and exceptions. */
 final class Outcomes {
     private static final Map<String, Loss.Reason> REASONS = Map.of(
             "expired", Loss.Reason.EXPIRED,
@@ -32,7 +32,7 @@ final class Outcomes {
         return new Loss(reason, note, prefix + String.join(", ", names) + ": " + explanation);
     }
 
-    /** Returns why the locks are not held. */
+    /** Returns the exception that explains why the locks are not held. */
     static LeaseholdException toException(List<String> names, HoldStatus status) {
         var joinedNames = String.join(", ", names);
         if (status.state() == State.REFUSED) {
@@ -52,7 +52,7 @@ final class Outcomes {
         return new LockLostException(toLoss(names, status));
     }
 
-    /** Reads an answer that explains why a lock is not free. */
+    /** Parses a response that explains why a lock is unavailable. */
     static Refusal toRefusal(List<String> names, Map<?, ?> response) {
         var name = stringOrEmpty(response.get("name"));
         if (name.isEmpty()) {
@@ -90,7 +90,7 @@ final class Outcomes {
         return token.isEmpty() ? 0 : Long.parseUnsignedLong(token);
     }
 
-    /** The cluster puts the client in front of an actor. */
+    /** Formats the actor of a step in a deadlock cycle, without the client id prefix that the cluster adds. */
     private static String actorSuffix(Map<?, ?> step) {
         var actor = stringOrEmpty(step.get("actor"));
         return inParentheses(actor.substring(actor.lastIndexOf('/') + 1));

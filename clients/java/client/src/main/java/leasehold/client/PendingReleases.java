@@ -7,14 +7,16 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * The background releases that are neither confirmed nor given up, by lock name. Confined to the loop.
+ * The background releases that are still in progress, by lock name. Confined to the event loop.
  *
- * <p>They need no limit: each one follows a grant by the same nodes, and is given up after its TTL.
+ * <p>No size limit is needed: each release follows a grant from the same nodes, and is abandoned after its TTL.
  */
 final class PendingReleases {
     private final Map<String, List<CompletableFuture<Void>>> byName = new HashMap<>();
 
-    /** Registers a release. The caller completes the returned future, on the loop, when the release has ended. */
+    /**
+     * Registers a release. The caller must complete the returned future on the event loop when the release finishes.
+     */
     CompletableFuture<Void> add(List<String> names) {
         var release = new CompletableFuture<Void>();
         for (var name : names) {
@@ -30,7 +32,10 @@ final class PendingReleases {
         return release;
     }
 
-    /** Returns a future for the end of all releases of these locks that are pending now, or null if there are none. */
+    /**
+     * Returns a future that completes when all currently pending releases of these locks have finished, or null if
+     * there are none.
+     */
     CompletableFuture<Void> allOf(List<String> names) {
         if (byName.isEmpty()) {
             return null;

@@ -5,7 +5,7 @@ import java.util.LinkedHashSet;
 import java.util.Set;
 import java.util.function.IntSupplier;
 
-/** A fair semaphore for holds. Confined to the loop. */
+/** A fair semaphore for holds. Confined to the event loop. */
 final class Permits {
     private final IntSupplier limit;
     private final Set<HoldDriver> holders = new HashSet<>();
@@ -15,7 +15,7 @@ final class Permits {
         this.limit = limit;
     }
 
-    /** Returns whether the hold has a permit. Otherwise it is queued, and woken once it has one. */
+    /** Acquires a permit, or queues the hold to be woken when it gets one. Returns whether the hold has a permit. */
     boolean acquire(HoldDriver hold) {
         if (tryAcquire(hold, limit.getAsInt())) {
             return true;
@@ -24,12 +24,15 @@ final class Permits {
         return false;
     }
 
-    /** Returns whether the hold has a permit. It gets one only while fewer than this many are in use. */
+    /**
+     * Acquires a permit if the queue is empty and fewer than {@code inUseMax} are in use. Returns whether the hold has
+     * a permit.
+     */
     boolean tryAcquire(HoldDriver hold, int inUseMax) {
         return queue.isEmpty() && holders.size() < inUseMax && holders.add(hold) || holders.contains(hold);
     }
 
-    /** Returns the hold's permit, or removes it from the queue. */
+    /** Releases the hold's permit, or removes the hold from the queue. */
     void release(HoldDriver hold) {
         if (holders.remove(hold)) {
             grantUpTo(limit.getAsInt());
@@ -43,7 +46,7 @@ final class Permits {
         grantUpTo(Integer.MAX_VALUE);
     }
 
-    /** Wakes the queued holds, which keep their positions. */
+    /** Wakes all queued holds without removing them from the queue. */
     void wakeAll() {
         queue.forEach(HoldDriver::wake);
     }

@@ -4,7 +4,7 @@ import java.io.Serializable;
 import java.time.Duration;
 import java.util.List;
 
-/** Why a lock was not acquired: who holds it, and how many wait for it. */
+/** Describes why a lock was not acquired, including its holders and the number of waiters. */
 public final class Refusal implements Serializable {
     private static final long serialVersionUID = 1;
 
@@ -22,22 +22,24 @@ public final class Refusal implements Serializable {
         this.message = message;
     }
 
-    /** Returns the name of the lock. If several were requested, it is the first that was not free. */
+    /** Returns the name of the lock. If several were requested, returns the first one that was unavailable. */
     public String name() {
         return name;
     }
 
-    /** Returns who holds the lock. Empty if it is between two holders. */
+    /** Returns the holders of the lock. The list is empty if the lock is between holders. */
     public List<LockHolder> holders() {
         return holders;
     }
 
-    /** Returns how many requests are queued for the lock. */
+    /** Returns the number of requests queued for the lock. */
     public int waiters() {
         return waiters;
     }
 
-    /** Returns for how long nobody can acquire the lock, because its last holder lost it and had asked for this delay. */
+    /**
+     * Returns the remaining lock delay: the time until the lock can be acquired again after its last holder lost it.
+     */
     public Duration delay() {
         return delay;
     }

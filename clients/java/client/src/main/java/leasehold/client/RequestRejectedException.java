@@ -1,6 +1,9 @@
 package leasehold.client;
 
-/** The cluster rejects the request, and would reject it again: for example an invalid name, or a missing access token. */
+/**
+ * Thrown when the cluster rejects a request and a retry would not help, for example because of an invalid name or a
+ * missing access token.
+ */
 public final class RequestRejectedException extends LeaseholdException {
     private static final long serialVersionUID = 1;
 
@@ -11,7 +14,10 @@ public final class RequestRejectedException extends LeaseholdException {
         this.reason = reason;
     }
 
-    /** Returns the reason for programs, such as {@code TOKEN_NEEDED} or {@code LIMIT_REACHED}. docs/reference/errors.md lists them. */
+    /**
+     * Returns the machine-readable reason, such as {@code TOKEN_NEEDED} or {@code LIMIT_REACHED}. See
+     * docs/reference/errors.md for the full list.
+     */
     public String reason() {
         return reason;
     }

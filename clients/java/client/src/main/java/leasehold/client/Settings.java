@@ -9,7 +9,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 
-/** What all locks of a client have in common. */
+/** The configuration shared by all locks of a client. */
 record Settings(
         List<NodeAddress> nodes,
         AccessToken token,
@@ -41,7 +41,10 @@ record Settings(
         return ttl;
     }
 
-    /** Reads a variable, without the quotes and blanks that env files leave around it. Empty if it is not set. */
+    /**
+     * Reads an environment variable, stripping the quotes and whitespace that env files may leave around it. Returns an
+     * empty string if it is not set.
+     */
     static String readVariable(Map<String, String> environment, String name) {
         return environment
                 .getOrDefault(name, "")
@@ -50,14 +53,14 @@ record Settings(
                 .strip();
     }
 
-    /** Returns the token in the environment, or none. */
+    /** Returns the access token configured in the environment, or {@link AccessToken#NONE}. */
     static AccessToken readToken(Map<String, String> environment) {
         var file = readVariable(environment, "LEASEHOLD_TOKEN_FILE");
         if (!file.isEmpty()) {
             return AccessToken.fromFile(Path.of(file));
         }
         var token = readVariable(environment, "LEASEHOLD_TOKEN");
-        // `leasehold lock` sets the same variable for its command, to a fencing token.
+        // `leasehold lock` passes a fencing token to its child process in the same variable.
         return token.startsWith("lht_") ? AccessToken.fromString(token) : AccessToken.NONE;
     }
 
@@ -68,10 +71,10 @@ record Settings(
     }
 
     private static String hostName(Map<String, String> environment) {
-        try { // Without a name server, which may be slow.
+        try { // Avoid a DNS lookup, which may be slow.
             return Files.readString(Path.of("/proc/sys/kernel/hostname")).strip();
         } catch (IOException notLinux) {
-            // as follows
+            // Fall back to the environment, then to DNS.
         }
         var name = environment.getOrDefault("COMPUTERNAME", environment.getOrDefault("HOSTNAME", ""));
         try {

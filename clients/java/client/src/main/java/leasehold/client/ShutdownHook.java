@@ -1,6 +1,6 @@
 package leasehold.client;
 
-/** A shutdown hook that is registered only while it is needed, so that an unused client can be unloaded. Confined to the loop. */
+/** A shutdown hook that is registered only while it is needed, so that an unused client can be unloaded. Confined to the event loop. */
 final class ShutdownHook {
     private final Thread thread;
     private boolean isRegistered;
@@ -15,7 +15,7 @@ final class ShutdownHook {
                 Runtime.getRuntime().addShutdownHook(thread);
                 isRegistered = true;
             } catch (IllegalStateException shuttingDown) {
-                // Other hooks may still need locks. What they do not release expires.
+                // Other hooks may still need locks. Any lock that they do not release expires.
             }
         }
     }

@@ -9,9 +9,12 @@ import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.util.concurrent.TimeUnit;
 
-/** A TCP connection, with TLS if the address has it. Any thread may close it at any time, also while it connects. */
+/**
+ * A TCP connection, with TLS if the address requires it. Any thread may close it at any time, even while it is
+ * connecting.
+ */
 final class TcpConnection {
-    /** Firewalls drop idle connections silently, but none that was used so recently. */
+    /** Firewalls silently drop idle connections, but not within this time. */
     static final long IDLE_TIMEOUT = TimeUnit.SECONDS.toNanos(15);
 
     private static final int CONNECT_TIMEOUT_MS = 2_500;
@@ -36,7 +39,7 @@ final class TcpConnection {
         out.write(bytes);
     }
 
-    /** Sends no TLS close_notify, because that could block. */
+    /** Closes the socket without sending a TLS close_notify, which could block. */
     void close() {
         try {
             tcp.close();

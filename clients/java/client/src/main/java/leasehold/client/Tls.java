@@ -25,14 +25,14 @@ import javax.net.ssl.TrustManagerFactory;
 
 /** Sets up TLS, and verifies the certificates of nodes. */
 final class Tls {
-    /** The type of a subject alternative name, from RFC 5280. */
+    /** The dNSName type of a subject alternative name (RFC 5280). */
     private static final Integer DNS_NAME = 2;
-    /** The first byte of a certificate in binary form. */
+    /** The first byte of a DER-encoded certificate. */
     private static final byte DER_SEQUENCE = 0x30;
 
     private Tls() {}
 
-    /** Trusts only the certificates in a file. */
+    /** Returns a socket factory that trusts only the certificates in {@code caFile}. */
     static SSLSocketFactory socketFactoryTrusting(Path caFile) {
         try {
             var bytes = Files.readAllBytes(caFile);
@@ -59,8 +59,8 @@ final class Tls {
     }
 
     /**
-     * A node issues its certificate for the name in the handshake. The JDK omits names without a dot there, and neither sends nor
-     * verifies names with an underscore, so this method does.
+     * Performs the TLS handshake. A node issues its certificate for the SNI name. The JDK omits SNI for names without a
+     * dot, and neither sends nor verifies names with an underscore, so this method handles both cases.
      */
     static Socket handshake(Socket tcp, NodeAddress address) throws IOException {
         var name = address.host().replaceFirst("\\.$", "");

@@ -17,22 +17,25 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.locks.LockSupport;
 
 /**
- * The I/O of a connection to {@code /v1/connect}. One thread connects and reads, and another writes, so a node that stops reading
- * blocks neither the loop nor a caller.
+ * Performs the I/O for a connection to {@code /v1/connect}. One thread connects and reads, and another writes, so a
+ * node that stops reading blocks neither the event loop nor a caller.
  */
 final class WebSocket {
-    /** Called on the loop. */
+    /** Receives connection events on the event loop. */
     interface Listener {
-        /** TCP and TLS are established, and the upgrade is being requested. */
+        /** Called when TCP and TLS are established, just before the upgrade request is sent. */
         void onConnected();
 
-        /** The token counts as replaced if the message has a 401 and the token file now has another token. */
+        /**
+         * Called for each message. {@code isTokenReplaced} is true if the message contains a 401 and the token file has
+         * changed.
+         */
         void onMessage(Message message, boolean isTokenReplaced);
 
         void onClosed(Throwable error);
     }
 
-    /** A message takes no more requests once it has this size. */
+    /** No more requests are added to a message once it reaches this size. */
     static final int BATCH_BYTES = 64 * 1024;
 
     private static final String SUBPROTOCOL = "leasehold.v1";
@@ -51,7 +54,7 @@ final class WebSocket {
     private volatile TcpConnection connection = new TcpConnection();
     private volatile Thread writer;
     private volatile boolean isClosing;
-    /** The token that the connection was opened with. Confined to the reader. */
+    /** The token that the connection was opened with. Confined to the reader thread. */
     private String secret;
 
     WebSocket(Node node, InetAddress ip, Listener listener) {
@@ -77,7 +80,7 @@ final class WebSocket {
         LockSupport.unpark(writer);
     }
 
-    /** Sends a close frame, then closes the socket. If the node does not read, only {@link #abort} ends that. */
+    /** Sends a close frame, then closes the socket. If the node has stopped reading, only {@link #abort} closes it. */
     void close() {
         isClosing = true;
         flush();
@@ -119,7 +122,7 @@ final class WebSocket {
     }
 
     private HttpHead requestUpgrade(String key) throws IOException {
-        if (isClosing) { // An abort may have missed this link.
+        if (isClosing) { // A concurrent abort() may have missed this connection.
             connection.close();
         }
         connection.connect(node.address, ip);
@@ -182,7 +185,7 @@ final class WebSocket {
             }
             connection.write(new Frame(Frame.CLOSE, NORMAL_CLOSURE).encodeMasked());
         } catch (IOException broken) {
-            // The reader reports it, after the responses that have already arrived.
+            // The reader thread reports the failure after delivering the responses that have already arrived.
         } finally {
             writer = null;
             if (isClosing) {

@@ -1,7 +1,7 @@
 /**
- * Locks that one program at a time holds, on many machines. Begin with {@link leasehold.client.Locks}.
+ * Distributed locks backed by a Leasehold cluster. Start with {@link leasehold.client.Locks}.
  *
- * <p>All locks of a {@code Locks} are renewed by one daemon thread of the client. It never runs code of yours, and never waits for
- * the network, which other daemon threads do.
+ * <p>Locks are renewed in the background on the client's daemon threads. Network I/O and application callbacks run on
+ * separate threads, so they cannot block renewals.
  */
 package leasehold.client;

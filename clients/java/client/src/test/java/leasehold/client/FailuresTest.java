@@ -14,14 +14,14 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** Nodes that fail, and machines that sleep. Whoever holds the lock knows, and nobody holds it without knowing. */
+/** Tests that a lock either survives node failures and machine suspends, or is reported as lost. */
 @Timeout(60)
 class FailuresTest {
     private final FakeCluster cluster = new FakeCluster(3);
     private final AtomicLong suspendedNanos = new AtomicLong();
     private final Locks locks = newClient(cluster.addresses());
 
-    /** Its clock can be set forward, as by a suspend of the machine. */
+    /** Returns a client whose wall clock can be advanced to simulate a suspend. */
     private Locks newClient(String... addresses) {
         var settings = new Settings(
                 NodeAddress.parseList(String.join(",", addresses), null),
@@ -35,7 +35,7 @@ class FailuresTest {
     }
 
     @AfterEach
-    void tearDown() { // The client has to go on without nodes until its locks have expired. Nobody waits for that.
+    void tearDown() { // Closing the client would block on releases to stopped nodes.
         cluster.close();
     }
 
@@ -62,7 +62,7 @@ class FailuresTest {
     void lockSurvivesNodeCrash() throws Exception {
         try (var lock = locks.acquire("orders")) {
             firstContactedNode().stop();
-            cluster.waitUntil("another node is asked", this::hasFailedOver);
+            cluster.waitUntil("the client fails over", this::hasFailedOver);
             lock.check();
         }
         assertEquals(0, cluster.holderToken("orders"));
@@ -72,7 +72,7 @@ class FailuresTest {
     void lockSurvivesHungNode() throws Exception {
         try (var lock = locks.acquire("orders")) {
             firstContactedNode().mode = FakeCluster.Mode.HANG;
-            cluster.waitUntil("another node is asked", this::hasFailedOver);
+            cluster.waitUntil("the client fails over", this::hasFailedOver);
             lock.check();
         }
         assertEquals(0, cluster.holderToken("orders"));
@@ -97,7 +97,7 @@ class FailuresTest {
         assertEquals(Loss.Reason.EXPIRED, loss.reason());
         assertTrue(loss.toString().contains("not renewed in time (http://127.0.0.1:"), loss.toString());
         assertThrows(LockLostException.class, lock::check);
-        lock.close(); // The loss was thrown before.
+        lock.close(); // Does not throw, because check() already reported the loss.
     }
 
     @Test

@@ -14,23 +14,22 @@ import java.util.function.BooleanSupplier;
 import javax.net.ssl.SSLContext;
 
 /**
- * Nodes that serve exclusive locks by docs/http.md from memory, and fail when they are told to.
+ * An in-memory cluster that serves exclusive locks as specified in docs/http.md, and supports fault injection.
  *
- * <p>All state is guarded by this object, whose waiters are woken after each change.
+ * <p>All state is guarded by this object's monitor, which is notified after each change.
  */
 public final class FakeCluster implements AutoCloseable {
-    /** How a node behaves. */
+    /** The fault, if any, that a node simulates. */
     public enum Mode {
         HEALTHY,
-        /** It reads requests, and never answers. */
+        /** Reads requests, but never responds. */
         HANG,
-        /** It closes each connection without an answer. */
+        /** Closes each connection without responding. */
         DISCONNECT,
-        /** It answers each request with {@link Node#fixedBody}. */
+        /** Responds to every request with {@link Node#fixedBody}. */
         FIXED_RESPONSE
     }
 
-    /** A request that a node has received. */
     public record ReceivedRequest(
             Node node, String path, Map<String, Object> body, String authorization, boolean isPlain) {}
 
@@ -73,18 +72,18 @@ public final class FakeCluster implements AutoCloseable {
         return nodes.stream().map(Node::address).toArray(String[]::new);
     }
 
-    /** Waits until something is true. Nothing that a test waits for takes longer than 30 s. */
+    /** Waits for a condition, and fails the test after 30 s. */
     public synchronized void waitUntil(String description, BooleanSupplier condition) throws InterruptedException {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(30);
         while (!condition.getAsBoolean()) {
             if (System.nanoTime() > deadline) {
-                throw new AssertionError("it never came: " + description + ". The nodes were asked " + requests);
+                throw new AssertionError("timed out waiting until " + description + "; requests: " + requests);
             }
             wait(20);
         }
     }
 
-    /** Returns the token of the holder, or 0. */
+    /** Returns the holder's fencing token, or 0 if the lock is free. */
     public synchronized long holderToken(String name) {
         return holds.values().stream()
                 .filter(hold -> hold.isLive() && hold.token > 0 && hold.names.contains(name))
@@ -93,7 +92,6 @@ public final class FakeCluster implements AutoCloseable {
                 .orElse(0);
     }
 
-    /** Returns how many requests wait for a lock. */
     public synchronized int queueLength(String name) {
         return (int) holds.values().stream()
                 .filter(hold -> hold.isLive() && hold.token == 0 && hold.names.contains(name))
@@ -104,17 +102,17 @@ public final class FakeCluster implements AutoCloseable {
         return requests.stream().filter(request -> request.path().equals(path)).count();
     }
 
-    /** Returns how many long polls are waiting at the nodes. */
+    /** Returns the number of long polls currently blocked on the nodes. */
     synchronized int longPolls() {
         return longPolls;
     }
 
-    /** Returns how many requests have waited at the nodes at the same time. */
+    /** Returns the highest number of concurrent long polls so far. */
     public synchronized int peakLongPolls() {
         return peakLongPolls;
     }
 
-    /** Force-releases a lock, like an operator. */
+    /** Force-releases a lock, as an operator would. */
     public synchronized void forceRelease(String name, String note) {
         holds.values().stream()
                 .filter(hold -> hold.isLive() && hold.token > 0 && hold.names.contains(name))
@@ -228,16 +226,15 @@ public final class FakeCluster implements AutoCloseable {
         return isReleased ? Map.of("released", true) : Map.of("released", false, "reason", hold.endReason);
     }
 
-    /** One node, on a port of its own. */
+    /** A fake node that listens on its own port. */
     public final class Node {
         public volatile Mode mode = Mode.HEALTHY;
         public volatile int fixedStatus = 503;
         public volatile String fixedBody = "";
-        /** Whether it has the WebSocket. */
         volatile boolean supportsWebSocket = true;
 
         volatile boolean isLeader = true;
-        /** Requests on this path get no response until it is changed. */
+        /** Requests to this path block until the field is changed. */
         volatile String stalledPath = "";
 
         final FakePort port;
@@ -254,14 +251,14 @@ public final class FakeCluster implements AutoCloseable {
             return "127.0.0.1:" + port.number();
         }
 
-        /** From now on, it answers so. */
+        /** Makes the node respond to every request with this status and body. */
         public void respondWith(int code, String text) {
             fixedStatus = code;
             fixedBody = text;
             mode = Mode.FIXED_RESPONSE;
         }
 
-        /** Closes the port and all connections, as if it had been killed. */
+        /** Closes the port and all connections, as if the node had been killed. */
         public void stop() {
             mode = Mode.DISCONNECT;
             port.stop();

@@ -23,9 +23,9 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.RejectedExecutionException;
 import javax.net.ssl.SSLContext;
 
-/** The HTTP port of a {@link FakeCluster.Node}: plain requests and the WebSocket. */
+/** The HTTP listener of a {@link FakeCluster.Node}. Serves plain requests and WebSockets. */
 final class FakePort {
-    /** The body need not be JSON. */
+    /** An HTTP response, whose body need not be JSON. */
     record Response(int status, String body) {}
 
     private interface Handler {
@@ -63,8 +63,8 @@ final class FakePort {
     }
 
     /**
-     * Returns a port that stays reserved until the JVM exits. Clients keep retrying a stopped node, and must not reach the node of
-     * another test there.
+     * Reserves a port until the JVM exits. Clients keep retrying a stopped node, and must not reach another test's node
+     * on the same port.
      */
     private static synchronized int reservePort() throws IOException {
         var socket = new Socket();
@@ -87,7 +87,7 @@ final class FakePort {
         }
     }
 
-    /** Closes the socket if the work fails. */
+    /** Runs the handler on another thread, and closes the socket if the handler fails. */
     private void spawn(Socket socket, Handler handler) {
         try {
             threads.execute(() -> {

@@ -31,10 +31,10 @@ class FramesTest {
             strings = {
                 "8180", // masked
                 "c100", // compressed
-                "8000", // a continuation without a start
-                "0100 8100", // a start within a message
-                "0900", // a fragmented ping
-                "897e007e", // a long ping
+                "8000", // continuation without an initial fragment
+                "0100 8100", // new message inside a fragmented one
+                "0900", // fragmented ping
+                "897e007e", // oversized ping
                 "817f0000000000200001",
                 "817fffffffffffffffff",
                 "010100 807f0000000000200000"

@@ -9,7 +9,7 @@ import java.util.Map;
 import leasehold.client.Hold.State;
 import org.junit.jupiter.api.Test;
 
-/** Rules of the state machine that the shared vectors do not cover. */
+/** Tests state machine rules that the shared vectors do not cover. */
 class HoldTest {
     private static final Map<String, Object> HELD =
             Map.of("state", "held", "ttl_ms", 29_000L, "locks", List.of(Map.of("token", "7")));

@@ -52,7 +52,7 @@ class LocksTest {
         try (var bob = newClient("bob");
                 var held = bob.acquire("orders")) {
             var waiting = bob.exclusive("orders").acquireAsync();
-            cluster.waitUntil("bob waits, too", () -> cluster.queueLength("orders") == 1);
+            cluster.waitUntil("bob is queued", () -> cluster.queueLength("orders") == 1);
             try (var attempt = locks.tryAcquire("orders")) {
                 assertFalse(attempt.isAcquired());
                 var refusal = attempt.refusal().orElseThrow();
@@ -122,10 +122,10 @@ class LocksTest {
                 }
             });
             waiter.start();
-            cluster.waitUntil("it waits", () -> cluster.queueLength("orders") == 1);
+            cluster.waitUntil("the waiter is queued", () -> cluster.queueLength("orders") == 1);
             waiter.interrupt();
             assertEquals(InterruptedException.class, outcome.get().getClass());
-            cluster.waitUntil("it has left the queue", () -> cluster.queueLength("orders") == 0);
+            cluster.waitUntil("the queue is empty", () -> cluster.queueLength("orders") == 0);
             assertTrue(held.isHeld());
         }
     }
@@ -134,9 +134,9 @@ class LocksTest {
     void cancellingFutureLeavesQueue() throws Exception {
         try (var held = locks.acquire("orders")) {
             var future = locks.exclusive("orders").acquireAsync();
-            cluster.waitUntil("it waits", () -> cluster.queueLength("orders") == 1);
+            cluster.waitUntil("the waiter is queued", () -> cluster.queueLength("orders") == 1);
             future.cancel(false);
-            cluster.waitUntil("it has left the queue", () -> cluster.queueLength("orders") == 0);
+            cluster.waitUntil("the queue is empty", () -> cluster.queueLength("orders") == 0);
             assertTrue(held.isHeld());
         }
         try (var next = locks.exclusive("orders").acquireAsync().get()) {
@@ -243,7 +243,7 @@ class LocksTest {
         request.acquire().close();
         var lock = request.acquire();
         cluster.nodes.forEach(node -> node.respondWith(503, "{\"reason\": \"NO_LEADER\", \"message\": \"\"}"));
-        Thread.currentThread().interrupt(); // So it does not wait for the answer.
+        Thread.currentThread().interrupt(); // Keeps close() from waiting for the response.
         lock.close();
         assertTrue(Thread.interrupted());
         cluster.nodes.forEach(node -> node.mode = FakeCluster.Mode.HEALTHY);

@@ -64,19 +64,20 @@ class SettingsTest {
                     "LEASEHOLD_TOKEN", "17"));
             new Locks.Builder(environment).build().acquire("orders").close();
             assertEquals("billing", cluster.requests.get(0).body().get("namespace"));
-            assertEquals(null, cluster.requests.get(0).authorization()); // It is a fencing token of `leasehold lock`.
+            assertEquals(
+                    null, cluster.requests.get(0).authorization()); // "17" is a fencing token, not an access token.
 
             environment.put("LEASEHOLD_TOKEN_FILE", file.toString());
             var locks = new Locks.Builder(environment).build();
             locks.acquire("orders").close();
             assertEquals("Bearer lht_first", cluster.requests.get(2).authorization());
 
-            // The token was rotated.
+            // Rotate the token.
             Files.writeString(file, "lht_second\n");
             cluster.nodes.get(0).respondWith(401, "{\"reason\": \"TOKEN_UNKNOWN\", \"message\": \"unknown\"}");
             assertThrows(RequestRejectedException.class, () -> locks.acquire("orders"));
             cluster.waitUntil(
-                    "it is sent",
+                    "the new token is sent",
                     () -> "Bearer lht_second".equals(cluster.requests.get(5).authorization()));
         }
     }
@@ -91,7 +92,7 @@ class SettingsTest {
                 .build();
     }
 
-    /** Returns a text in all the forms that Windows programs save. */
+    /** Returns the text in each encoding that Windows programs use. */
     static List<byte[]> encodings(String text) {
         var crlf = text.replace("\n", "\r\n");
         return Stream.of(StandardCharsets.UTF_8, StandardCharsets.UTF_16LE, StandardCharsets.UTF_16BE)
@@ -123,7 +124,7 @@ class SettingsTest {
         }
         Files.writeString(file, "lht_2");
         assertTrue(token.reloadAndCheckChanged("lht_1"));
-        assertTrue(token.reloadAndCheckChanged("lht_1"), "for a concurrent request, too");
+        assertTrue(token.reloadAndCheckChanged("lht_1"), "a concurrent request must also see the change");
     }
 
     @Test

@@ -13,13 +13,13 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** A JVM that shuts down releases its locks, and not while somebody still works under them. */
+/** Tests that JVM shutdown releases locks, but not while they are still in use. */
 @Timeout(60)
 class ShutdownTest {
     private final FakeCluster cluster = new FakeCluster(1);
     private Process program;
 
-    /** The grace period is longer than the test may take. */
+    /** The child process. Its grace period exceeds the test timeout, so a test fails if shutdown waits it out. */
     static final class Program {
         public static void main(String[] arguments) throws Exception {
             var locks = Locks.builder()
@@ -54,7 +54,7 @@ class ShutdownTest {
                     locks.acquire("invoices");
                 }
                 default -> {
-                    System.in.read(); // Until the test lets it go on.
+                    System.in.read(); // Block until the test closes stdin.
                     System.out.println("still held: " + lock.isHeld());
                     lock.close();
                 }
@@ -104,7 +104,7 @@ class ShutdownTest {
         program.toHandle().destroy();
         assertEquals(143, program.waitFor());
         assertEquals(0, cluster.holderToken("orders"));
-        var last = output.readLine(); // If the JVM has lasted that long.
+        var last = output.readLine(); // Null if the JVM halted before printing.
         assertTrue(last == null || last.startsWith("lost the lock orders: it was released"), last);
     }
 
@@ -113,7 +113,7 @@ class ShutdownTest {
         try (var locks = Locks.builder().nodes(cluster.addresses()).build();
                 var held = locks.acquire("stock")) {
             var output = start("wait");
-            cluster.waitUntil("it waits", () -> cluster.queueLength("stock") == 1);
+            cluster.waitUntil("the child is queued", () -> cluster.queueLength("stock") == 1);
             program.toHandle().destroy();
             assertEquals(143, program.waitFor());
             assertEquals(null, output.readLine());
@@ -139,8 +139,8 @@ class ShutdownTest {
     void holderCanFinishWorkAfterSigterm() throws Exception {
         var output = start("work");
         long renewals = cluster.requestCount("/v1/hold");
-        program.toHandle().destroy(); // SIGTERM, while its input stays open
-        cluster.waitUntil("it is renewed", () -> cluster.requestCount("/v1/hold") > renewals + 1);
+        program.toHandle().destroy(); // Sends SIGTERM and leaves stdin open.
+        cluster.waitUntil("the lock is renewed", () -> cluster.requestCount("/v1/hold") > renewals + 1);
         program.getOutputStream().close();
         assertEquals("still held: true", output.readLine());
         assertEquals(143, program.waitFor());

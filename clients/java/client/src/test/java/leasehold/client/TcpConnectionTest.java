@@ -27,12 +27,12 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-/** HTTP framing and TLS on one connection. */
+/** Tests HTTP framing and TLS on a single connection. */
 @Timeout(60)
 class TcpConnectionTest {
     private record Response(int status, String body, boolean isReusable) {}
 
-    /** Connects to this machine, whatever the name in the address. */
+    /** Sends a request to the loopback address, regardless of the host name in {@code text}. */
     private static Response post(String text, SSLSocketFactory tls) throws IOException {
         var address = NodeAddress.parseList(text, tls).get(0);
         var connection = new TcpConnection();
@@ -94,7 +94,7 @@ class TcpConnectionTest {
     void nodeCertificateIsVerifiedAgainstClusterCa(@TempDir Path directory) throws Exception {
         var certificate = directory.resolve("ca.pem");
         try (var cluster = new FakeCluster(1, serverContext("node.p12", certificate))) {
-            // The first encrypted connection of a JVM may take longer than a lock waits for an answer.
+            // Warm up TLS: the first handshake in a JVM can exceed a hold's response timeout.
             assertEquals(
                     200,
                     post(cluster.addresses()[0], Tls.socketFactoryTrusting(certificate))
@@ -125,7 +125,7 @@ class TcpConnectionTest {
             }
             assertTrue(errorMessage("other" + port, tls).startsWith("invalid certificate: "));
         }
-        // The JDK's server rejects an underscore in the handshake, so these names are checked without one.
+        // The JDK's TLS server rejects underscores in SNI, so verify these names without a handshake.
         var parsed = (X509Certificate) CertificateFactory.getInstance("X.509")
                 .generateCertificate(new ByteArrayInputStream(Files.readAllBytes(certificate)));
         Tls.verifyName(parsed, "SHOP_locks_1");
@@ -148,9 +148,11 @@ class TcpConnectionTest {
     }
 
     /**
-     * Returns the identity of a server, and writes its certificate to a file. {@code keytool -genkeypair -keyalg EC -keystore
-     * node.p12 -storepass secret -alias node -dname CN=node -ext san=ip:127.0.0.1 -validity 36500} makes one. Keytool
-     * rejects underscores, so {@code names.p12} comes from {@code openssl req -x509} and {@code openssl pkcs12 -export}.
+     * Loads a server's TLS context from a keystore resource, and writes its certificate to {@code file}.
+     *
+     * <p>To create a keystore, run {@code keytool -genkeypair -keyalg EC -keystore node.p12 -storepass secret -alias
+     * node -dname CN=node -ext san=ip:127.0.0.1 -validity 36500}. Keytool rejects underscores, so {@code names.p12} was
+     * created with {@code openssl req -x509} and {@code openssl pkcs12 -export}.
      */
     private static SSLContext serverContext(String name, Path file) throws Exception {
         var keys = KeyStore.getInstance("PKCS12");
@@ -167,7 +169,7 @@ class TcpConnectionTest {
         return context;
     }
 
-    /** Says the same to everybody. */
+    /** A server that sends the same bytes on every connection. */
     private static final class FixedResponseServer implements AutoCloseable {
         private final ServerSocket socket = new ServerSocket(0, 0, InetAddress.getLoopbackAddress());
 

@@ -18,7 +18,7 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** Limits of the two transports. tests/clients/transport covers their behaviour against real nodes. */
+/** Tests the limits of both transports. tests/clients/transport covers their behavior against real nodes. */
 @Timeout(60)
 class TransportTest {
     private final FakeCluster cluster = new FakeCluster(1);
@@ -55,7 +55,8 @@ class TransportTest {
         var waiting = Stream.generate(locks.exclusive("orders")::acquireAsync)
                 .limit(120)
                 .toList();
-        cluster.waitUntil("all wait", () -> cluster.queueLength("orders") == 120 && cluster.longPolls() >= 99);
+        cluster.waitUntil(
+                "all waiters are queued", () -> cluster.queueLength("orders") == 120 && cluster.longPolls() >= 99);
         assertTrue(cluster.peakLongPolls() <= 100, () -> cluster.peakLongPolls() + " long polls");
         waiting.forEach(future -> future.thenAccept(HeldLock::close));
         held.close();
@@ -71,18 +72,18 @@ class TransportTest {
     @Test
     void closingClientClosesWebSocket() throws Exception {
         locks.acquire("orders").close();
-        cluster.waitUntil("it is connected", () -> !node.port.webSockets.isEmpty());
+        cluster.waitUntil("the WebSocket is open", () -> !node.port.webSockets.isEmpty());
         locks.close();
-        cluster.waitUntil("it is disconnected", node.port.webSockets::isEmpty);
+        cluster.waitUntil("the WebSocket is closed", node.port.webSockets::isEmpty);
     }
 
-    /** The lookup, the reader, the writer and the callback each need a thread after that of the timers. */
+    /** After the scheduler thread, the DNS lookup, the reader, the writer and the callback each need a thread. */
     @ParameterizedTest
     @ValueSource(ints = {1, 2, 3})
     void acquireRecoversFromThreadExhaustion(int available) throws Exception {
         threadsLeft.set(available);
         var lock = locks.exclusive("orders").acquireAsync();
-        cluster.waitUntil("a thread is missing", () -> threadsLeft.get() < 0 || lock.isDone());
+        cluster.waitUntil("thread creation fails", () -> threadsLeft.get() < 0 || lock.isDone());
         threadsLeft.set(Integer.MAX_VALUE);
         lock.get().close();
     }

@@ -17,7 +17,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.TestFactory;
 
-/** Plays the scripts that all clients share. Their README.md explains the steps. */
+/** Runs the test vectors that all clients share. tests/vectors/README.md explains the steps. */
 class VectorsTest {
     @TestFactory
     Stream<DynamicTest> holdConformsToSharedVectors() throws IOException {
@@ -28,7 +28,7 @@ class VectorsTest {
                     .sorted()
                     .toList();
         }
-        assertFalse(vectors.isEmpty(), "there are no scripts in " + directory);
+        assertFalse(vectors.isEmpty(), "no test vectors in " + directory);
         return vectors.stream()
                 .map(vector -> DynamicTest.dynamicTest(vector.getFileName().toString(), () -> run(vector)));
     }
@@ -42,7 +42,7 @@ class VectorsTest {
                 throw new AssertionError(step + ": " + error.getMessage(), error);
             }
         }
-        assertEquals(List.of(), runner.unmatched, "it also sends");
+        assertEquals(List.of(), runner.unmatched, "unexpected requests");
     }
 
     @SuppressWarnings("unchecked")
@@ -55,7 +55,7 @@ class VectorsTest {
         private long wall = 2_000_000;
         private final Clock clock = new Clock(() -> MILLISECONDS.toNanos(monotonic), () -> MILLISECONDS.toNanos(wall));
         private Hold hold;
-        /** What no `sends` has named yet. */
+        /** Requests that no {@code sends} step has matched yet. */
         private final List<Hold.Request> unmatched = new ArrayList<>();
 
         private final List<Hold.Request> matched = new ArrayList<>();
@@ -71,7 +71,7 @@ class VectorsTest {
                     assertState(asObject(arguments));
                     return;
                 }
-                default -> assertEquals(List.of(), unmatched, "it also sends");
+                default -> assertEquals(List.of(), unmatched, "unexpected requests");
             }
             switch (stepName) {
                 case "start" -> start(asObject(arguments));
@@ -102,7 +102,7 @@ class VectorsTest {
         }
 
         private void assertRequest(Map<String, Object> arguments) {
-            assertFalse(unmatched.isEmpty(), "it sends nothing");
+            assertFalse(unmatched.isEmpty(), "expected a request");
             var request = unmatched.remove(0);
             matched.add(request);
             unanswered.add(request);

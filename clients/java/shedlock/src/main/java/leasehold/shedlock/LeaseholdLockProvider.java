@@ -10,11 +10,11 @@ import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 
 /**
- * Keeps the lock of a task for as long as the task runs.
+ * A ShedLock provider that holds a task's lock for as long as the task runs.
  *
- * <p>So {@code lockAtMostFor} need not be guessed: a long task is not run twice, and after a crash the lock is free once the TTL
- * of the client is over, or after {@code lockAtMostFor} if that is shorter. If the lock is lost, the thread of the task is
- * interrupted.
+ * <p>There is no need to estimate {@code lockAtMostFor}: a long task never runs twice, and after a crash the lock
+ * expires after the client's TTL or {@code lockAtMostFor}, whichever is shorter. If the lock is lost, the task's thread
+ * is interrupted.
  */
 public final class LeaseholdLockProvider implements ExtensibleLockProvider {
     private static final Duration TTL_MIN = Duration.ofMillis(100);
@@ -51,11 +51,11 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
 
         @Override
         protected void doUnlock() {
-            // The clocks of schedulers differ, so a short task could run again on another machine.
+            // Scheduler clocks differ, so without this delay a short task could run again on another machine.
             lock.closeAfter(lockConfiguration.getLockAtLeastFor().minusNanos(System.nanoTime() - start));
         }
 
-        /** The client renews the lock by itself. */
+        /** Sends no request, because the client renews the lock automatically. */
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration configuration) {
             return lock.isHeld() ? Optional.of(new TaskLock(configuration, lock, System.nanoTime())) : Optional.empty();

@@ -12,32 +12,32 @@ import leasehold.client.Locks;
 import org.springframework.integration.support.locks.LockRegistry;
 
 /**
- * The locks of a cluster for Spring Integration.
+ * A Spring Integration {@link LockRegistry} backed by a Leasehold cluster.
  *
- * <p>As its users expect, a lock belongs to the thread that locks it, which may lock it again. It is renewed for as long as it is
- * held. {@code unlock} throws a {@link leasehold.client.LockLostException} if it was lost before.
+ * <p>As Spring Integration expects, each lock is reentrant and owned by the thread that locked it. A lock is renewed
+ * for as long as it is held. {@code unlock} throws a {@link leasehold.client.LockLostException} if the lock was lost.
  */
 public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
     private final Locks locks;
     private final String prefix;
-    /** Those that somebody uses. Aggregators have a lock for each group, so the others have to go. */
+    /** Weak references to the locks, by name. Aggregators use one lock per group, so unused locks must be collected. */
     private final Map<String, Entry> entries = new HashMap<>();
 
     private final ReferenceQueue<RegistryLock> collected = new ReferenceQueue<>();
-    /** Those that are locked stay, because code may obtain one again to unlock it. */
+    /** Strong references to the held locks, because code may call {@link #obtain} again to unlock one. */
     private final Set<RegistryLock> locked = new HashSet<>();
 
     public LeaseholdLockRegistry(Locks locks) {
         this(locks, "");
     }
 
-    /** Begins the names of all locks with the prefix, which sets this registry apart from others. */
+    /** Creates a registry that prepends {@code prefix} to all lock names, to keep them apart from other registries. */
     public LeaseholdLockRegistry(Locks locks, String prefix) {
         this.locks = locks;
         this.prefix = prefix;
     }
 
-    /** Returns the lock for a text, a number or a UUID. */
+    /** Returns the lock for a key, which must be a string, a number or a UUID. */
     @Override
     public synchronized Lock obtain(Object lockKey) {
         if (!(lockKey instanceof CharSequence || lockKey instanceof Number || lockKey instanceof UUID)) {

@@ -9,10 +9,10 @@ import leasehold.client.Attempt;
 import leasehold.client.HeldLock;
 import leasehold.client.LockRequest;
 
-/** A lock of the cluster for one thread at a time, which may lock it several times. */
+/** A reentrant distributed lock that is owned by one thread at a time. */
 final class RegistryLock implements Lock {
     private interface Acquirer {
-        /** Returns null if others hold the lock. */
+        /** Returns null if the lock is unavailable. */
         HeldLock get() throws InterruptedException;
     }
 
@@ -20,11 +20,11 @@ final class RegistryLock implements Lock {
 
     private final LeaseholdLockRegistry registry;
     private final LockRequest request;
-    /** Decides between the threads of this program, and counts how often the holder has locked. */
+    /** Provides mutual exclusion within this process, and tracks the reentrant hold count. */
     private final ReentrantLock localLock = new ReentrantLock();
-    /** Guarded by the local lock, as is the next one for its thread. */
+    /** Guarded by {@link #localLock}. */
     private HeldLock held;
-    /** What a thread has lost and not unlocked yet. */
+    /** A lost lock that its thread has not unlocked yet, or null. */
     private volatile LostLock lost;
 
     RegistryLock(LeaseholdLockRegistry registry, LockRequest request) {
@@ -74,7 +74,7 @@ final class RegistryLock implements Lock {
             var lostLock = lost;
             if (lostLock != null && lostLock.thread() == Thread.currentThread()) {
                 lost = null;
-                lostLock.lock().check(); // It throws.
+                lostLock.lock().check(); // Always throws LockLostException.
             }
             throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
         }
@@ -92,13 +92,13 @@ final class RegistryLock implements Lock {
         }
     }
 
-    /** Throws an {@link UnsupportedOperationException}. */
+    /** Always throws an {@link UnsupportedOperationException}. */
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
     }
 
-    /** Acquires the lock of the cluster for a thread that has the local one, or else takes that from it. */
+    /** Acquires the distributed lock for a thread that holds {@link #localLock}. Releases the local lock on failure. */
     private boolean enter(Acquirer acquirer) throws InterruptedException {
         if (held == null) {
             try {
@@ -117,7 +117,7 @@ final class RegistryLock implements Lock {
         if (held.isHeld()) {
             return true;
         }
-        // Leader elections lock again and again to see whether they still lead. The next time starts anew.
+        // Leader election relocks repeatedly to check that it still leads. Reset, so that the next call acquires again.
         lost = new LostLock(held, Thread.currentThread());
         held = null;
         registry.setLocked(this, false);

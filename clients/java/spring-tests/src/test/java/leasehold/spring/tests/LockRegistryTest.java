@@ -70,7 +70,7 @@ class LockRegistryTest {
         waiter.get().close();
         lock.lock();
         cluster.forceRelease("app/group", "");
-        cluster.waitUntil("the loss", () -> !lock.tryLock());
+        cluster.waitUntil("the loss is detected", () -> !lock.tryLock());
         assertThrows(LockLostException.class, lock::unlock);
     }
 
@@ -92,11 +92,12 @@ class LockRegistryTest {
         initiator.setHeartBeatMillis(50);
         initiator.setBusyWaitMillis(10);
         initiator.start();
-        cluster.waitUntil("it leads", () -> events.size() == 1);
+        cluster.waitUntil("the candidate leads", () -> events.size() == 1);
         cluster.forceRelease("app/leader", "");
-        cluster.waitUntil("it leads again", () -> events.size() == 3);
+        cluster.waitUntil("the candidate leads again", () -> events.size() == 3);
         initiator.stop();
-        cluster.waitUntil("it has resigned", () -> events.size() == 4 && cluster.holderToken("app/leader") == 0);
+        cluster.waitUntil(
+                "the candidate has resigned", () -> events.size() == 4 && cluster.holderToken("app/leader") == 0);
         assertEquals(List.of("granted", "revoked", "granted", "revoked"), events);
     }
 }

@@ -17,7 +17,7 @@ import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Each program in Java in the README, and in that of the whole project, compiles as it is. */
+/** Tests that every Java example in this client's README and the top-level README compiles unchanged. */
 class ReadmeTest {
     @Test
     void readmeExamplesCompile(@TempDir Path classes) throws IOException {
@@ -38,7 +38,7 @@ class ReadmeTest {
         assertEquals("", output.toString());
     }
 
-    /** Makes a program of some lines that use locks. */
+    /** Wraps a snippet in a class and a method, so that it can be compiled. */
     private static String wrapInClass(String lines, int number) {
         var parameter = lines.contains("var locks =") ? "" : "Locks locks";
         return "import java.time.Duration; import java.util.concurrent.locks.Lock; import leasehold.client.Locks;\n"

@@ -25,7 +25,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.scheduling.annotation.Scheduled;
 
-/** Two instances of a small application, whose task must not run twice. */
+/** Runs two instances of a small application whose scheduled task must not run concurrently. */
 @Timeout(60)
 class ScheduledTest {
     private static final FakeCluster CLUSTER = new FakeCluster(1);
@@ -51,7 +51,7 @@ class ScheduledTest {
             LockAssert.assertLocked();
             EVENTS.add("begins");
             try {
-                // Longer than lockAtMostFor, until the lock is force-released.
+                // Outlast lockAtMostFor. The force-release interrupts this sleep.
                 Thread.sleep(30_000);
             } catch (InterruptedException lost) {
                 EVENTS.add("interrupted");
@@ -74,15 +74,15 @@ class ScheduledTest {
         long token = CLUSTER.holderToken("report");
         long renewals = CLUSTER.requestCount("/v1/hold");
         long end = System.nanoTime() + Duration.ofSeconds(5).toNanos();
-        CLUSTER.waitUntil("lockAtMostFor is over", () -> System.nanoTime() > end);
+        CLUSTER.waitUntil("lockAtMostFor has elapsed", () -> System.nanoTime() > end);
         assertEquals(List.of("begins"), EVENTS);
         assertEquals(token, CLUSTER.holderToken("report"));
         assertTrue(CLUSTER.requestCount("/v1/hold") > renewals);
 
         CLUSTER.forceRelease("report", "");
-        // Which of these is first depends on who hears first of the release.
-        CLUSTER.waitUntil("the first one stops", () -> EVENTS.contains("interrupted"));
-        CLUSTER.waitUntil("another one runs", () -> Collections.frequency(EVENTS, "begins") == 2);
+        // These two events can occur in either order, depending on which instance is notified first.
+        CLUSTER.waitUntil("the first run is interrupted", () -> EVENTS.contains("interrupted"));
+        CLUSTER.waitUntil("a second run starts", () -> Collections.frequency(EVENTS, "begins") == 2);
         assertNotEquals(token, CLUSTER.holderToken("report"));
     }
 }
