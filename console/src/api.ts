@@ -1,6 +1,6 @@
 // What the nodes answer: docs/http.md. It is the JSON of `leasehold … -o json`. Tokens have 64 bits, so they are text.
 
-import { Cell } from "./cell.js";
+import { Store } from "./cell.js";
 
 export interface Mode {
   mode: string;
@@ -114,7 +114,7 @@ export interface WatchEvent {
 }
 
 /** A node has said no. Any other error means that none answered. */
-export class Refusal extends Error {
+export class ApiError extends Error {
   constructor(
     readonly status: number,
     readonly reason: string,
@@ -125,53 +125,53 @@ export class Refusal extends Error {
 }
 
 /** A token or password, kept for this tab alone. */
-export class Credential extends Cell<string> {
+export class Credential extends Store<string> {
   constructor(private readonly key: string) {
     super(sessionStorage.getItem(key) ?? "");
   }
 
-  keep(text: string): void {
+  save(text: string): void {
     sessionStorage.setItem(this.key, text);
     this.value = text;
   }
 }
 
 /** Sent with every read, once the cluster has asked for it. */
-export const reader = new Credential("leasehold.read");
+export const readCredential = new Credential("leasehold.read");
 /** Sent with what takes a lock away. */
-export const admin = new Credential("leasehold.admin");
+export const adminCredential = new Credential("leasehold.admin");
 /** Why the cluster lets nobody read without a token. */
-export const locked = new Cell("");
+export const signInReason = new Store("");
 
 /** A call that a node has not answered by then counts as unanswered. A node without a leader waits for one for 5 s. */
-const ANSWER_MS = 15_000;
+const REQUEST_TIMEOUT_MS = 15_000;
 
 export async function send(path: string, body: object, credential: string, signal?: AbortSignal): Promise<Response> {
   const headers: Record<string, string> = { "content-type": "application/json" };
   // A header has bytes, so other letters go as UTF-8.
   const bytes = String.fromCharCode(...new TextEncoder().encode(credential));
   if (bytes) headers["authorization"] = `Bearer ${bytes}`;
-  const answer = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
-  if (answer.ok) return answer;
-  const text = await answer.text();
-  let said = { reason: "", message: text.trim() || `the node returned HTTP status ${answer.status}` };
+  const response = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
+  if (response.ok) return response;
+  const text = await response.text();
+  let error = { reason: "", message: text.trim() || `the node returned HTTP status ${response.status}` };
   try {
-    said = { ...said, ...JSON.parse(text) };
+    error = { ...error, ...JSON.parse(text) };
   } catch {
     // A proxy, or another part of the node: its text is the message.
   }
-  throw new Refusal(answer.status, said.reason, said.message);
+  throw new ApiError(response.status, error.reason, error.message);
 }
 
-export async function call<T>(path: string, body: object, credential = reader.value, signal?: AbortSignal): Promise<T> {
-  const late = new AbortController();
-  const timer = setTimeout(() => late.abort(new Error("request timed out")), ANSWER_MS);
-  const end = () => late.abort();
-  signal?.addEventListener("abort", end);
+export async function call<T>(path: string, body: object, credential = readCredential.value, signal?: AbortSignal): Promise<T> {
+  const controller = new AbortController();
+  const timer = setTimeout(() => controller.abort(new Error("request timed out")), REQUEST_TIMEOUT_MS);
+  const abort = () => controller.abort();
+  signal?.addEventListener("abort", abort);
   try {
-    return await (await send(path, body, credential, late.signal)).json();
+    return await (await send(path, body, credential, controller.signal)).json();
   } finally {
     clearTimeout(timer);
-    signal?.removeEventListener("abort", end);
+    signal?.removeEventListener("abort", abort);
   }
 }

@@ -1,30 +1,30 @@
-import { locked, reader, type Cluster, type Locks } from "./api.js";
+import { signInReason, readCredential, type Cluster, type Locks } from "./api.js";
 import { ClusterView, Health } from "./cluster.js";
 import { useEffect, useLayoutEffect, useState } from "./hooks.js";
-import { Keys, VIEWS } from "./keys.js";
-import { List, PAGE_SIZE } from "./list.js";
+import { KeyboardShortcuts, VIEWS } from "./keys.js";
+import { LockList, PAGE_SIZE } from "./list.js";
 import { LockPanel } from "./lock.js";
 import { h, render } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
-import { Roots } from "./root.js";
-import { go, href, isAllNamespaces, namespacesOf, replace, route } from "./route.js";
+import { TopBlockers } from "./root.js";
+import { navigate, href, isAllNamespaces, namespacesOf, replaceRoute, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
-import { plain } from "./words.js";
+import { escapeInvisible } from "./words.js";
 
 const POLL_MS = 3_000;
 
 /** Asks for a token, once the cluster lets nobody read without one. */
-function Gate({ why }: { why: string }) {
+function SignInForm({ reason }: { reason: string }) {
   const [token, setToken] = useState("");
   const open = (event: Event) => {
     event.preventDefault();
-    reader.keep(token.trim());
-    locked.value = "";
+    readCredential.save(token.trim());
+    signInReason.value = "";
   };
   return (
     <form class="gate" onSubmit={open}>
       <h2>Access token required</h2>
-      <p class="dim">{why}</p>
+      <p class="dim">{reason}</p>
       <label>
         <span>Access token (kept until you close this tab)</span>
         <input type="password" required autofocus autocomplete="off" value={token} onInput={(e) => setToken(e.currentTarget.value)} />
@@ -35,18 +35,18 @@ function Gate({ why }: { why: string }) {
 }
 
 /** Finds locks by how their names begin. Enter opens the lock with exactly this name, also one that nobody holds. */
-function Find() {
+function SearchBox() {
   const { view, find } = route.use();
   const [text, setText] = useState(find);
   useEffect(() => setText(find), [find]);
   useEffect(() => {
     if (text === find) return;
-    const timer = setTimeout(() => replace({ find: text, ...(view !== "waits" && { view: "locks" as const }) }), 150);
+    const timer = setTimeout(() => replaceRoute({ find: text, ...(view !== "waits" && { view: "locks" as const }) }), 150);
     return () => clearTimeout(timer);
   }, [text]);
   const open = (event: Event) => {
     event.preventDefault();
-    if (text) go({ lock: text });
+    if (text) navigate({ lock: text });
   };
   return (
     <form role="search" onSubmit={open}>
@@ -66,14 +66,14 @@ function Find() {
   );
 }
 
-function Namespace() {
+function NamespaceInput() {
   const { namespace } = route.use();
   const [text, setText] = useState(namespace);
   useLayoutEffect(() => setText(namespace), [namespace]);
   const change = (typed: string) => {
     const name = typed.trim() || "default";
     setText(name);
-    if (name !== namespace) go({ namespace: name, scope: "", lock: "", find: "" });
+    if (name !== namespace) navigate({ namespace: name, scope: "", lock: "", find: "" });
   };
   return (
     <label class="namespace">
@@ -94,29 +94,29 @@ function Namespace() {
 const keyOf = (...parts: string[]) => JSON.stringify(parts);
 
 /** What a token lets see. It is not there while another one is asked for, so nothing stays that the one before let see. */
-function Seen({ cluster }: { cluster: Poll<Cluster> }) {
-  const shown = route.use();
-  const { view, namespace, find, lock } = shown;
-  const listed = isAllNamespaces(shown) ? "" : namespace;
-  const isOfLocks = view === "waits" || view === "locks";
-  const top = usePoll<Locks>(
+function MainView({ cluster }: { cluster: Poll<Cluster> }) {
+  const current = route.use();
+  const { view, namespace, find, lock } = current;
+  const listedNamespace = isAllNamespaces(current) ? "" : namespace;
+  const isLockView = view === "waits" || view === "locks";
+  const contended = usePoll<Locks>(
     "locks",
-    isOfLocks || lock ? { ...namespacesOf(shown), longest_wait_first: true, page_size: PAGE_SIZE } : undefined,
+    isLockView || lock ? { ...namespacesOf(current), longest_wait_first: true, page_size: PAGE_SIZE } : undefined,
     POLL_MS,
   );
   return (
-    <main class={isOfLocks || lock ? "two" : ""}>
+    <main class={isLockView || lock ? "two" : ""}>
       {view === "cluster" ? (
         <ClusterView cluster={cluster} />
       ) : view === "sessions" ? (
         <SessionsView key={namespace} />
       ) : (
-        <List key={keyOf(view, listed, find)} top={top} />
+        <LockList key={keyOf(view, listedNamespace, find)} contended={contended} />
       )}
       {lock ? (
-        <LockPanel key={keyOf(namespace, lock)} namespace={namespace} name={lock} top={top} />
+        <LockPanel key={keyOf(namespace, lock)} namespace={namespace} name={lock} contended={contended} />
       ) : (
-        isOfLocks && <Roots key={keyOf(listed, find)} top={top} />
+        isLockView && <TopBlockers key={keyOf(listedNamespace, find)} contended={contended} />
       )}
     </main>
   );
@@ -124,18 +124,18 @@ function Seen({ cluster }: { cluster: Poll<Cluster> }) {
 
 function App() {
   const { view, lock } = route.use();
-  const why = locked.use();
+  const reason = signInReason.use();
   const cluster = usePoll<Cluster>("cluster", {}, POLL_MS);
   useEffect(() => {
-    document.title = lock ? `${plain(lock)} – Leasehold` : "Leasehold";
+    document.title = lock ? `${escapeInvisible(lock)} – Leasehold` : "Leasehold";
   }, [lock]);
   return (
     <div class={lock ? "app open" : "app"}>
       <header class="head">
         <h1>Leasehold</h1>
         <Health cluster={cluster} />
-        <Namespace />
-        <Find />
+        <NamespaceInput />
+        <SearchBox />
         <nav aria-label="Views">
           {VIEWS.map(([name, title]) => (
             <a key={name} href={href({ view: name, lock: "" })} aria-current={name === view ? "page" : undefined}>
@@ -144,14 +144,14 @@ function App() {
           ))}
         </nav>
       </header>
-      {why ? (
+      {reason ? (
         <main>
-          <Gate why={why} />
+          <SignInForm reason={reason} />
         </main>
       ) : (
-        <Seen cluster={cluster} />
+        <MainView cluster={cluster} />
       )}
-      <Keys />
+      <KeyboardShortcuts />
     </div>
   );
 }

@@ -1,27 +1,27 @@
 import { useLayoutEffect, useState } from "./hooks.js";
 
 /** A value that is the same for the whole page. Components that `use` it are drawn again when it changes. */
-export class Cell<T> {
-  private readonly followers = new Set<() => void>();
+export class Store<T> {
+  private readonly subscribers = new Set<() => void>();
 
-  constructor(private held: T) {}
+  constructor(private current: T) {}
 
   get value(): T {
-    return this.held;
+    return this.current;
   }
 
   set value(next: T) {
-    this.held = next;
-    for (const follower of [...this.followers]) follower();
+    this.current = next;
+    for (const subscriber of [...this.subscribers]) subscriber();
   }
 
   use(): T {
-    const [, redraw] = useState(0);
+    const [, rerender] = useState(0);
     useLayoutEffect(() => {
-      const follower = () => redraw((count) => count + 1);
-      this.followers.add(follower);
-      return () => void this.followers.delete(follower);
+      const subscriber = () => rerender((count) => count + 1);
+      this.subscribers.add(subscriber);
+      return () => void this.subscribers.delete(subscriber);
     }, []);
-    return this.held;
+    return this.current;
   }
 }

@@ -1,33 +1,34 @@
 import type { Cluster, Node } from "./api.js";
 import { Fragment, h } from "./preact.js";
-import { SILENT, type Poll } from "./poll.js";
+import { UNREACHABLE_MESSAGE, type Poll } from "./poll.js";
 import { href } from "./route.js";
-import { Age, Command, Text } from "./text.js";
-import { counted } from "./words.js";
+import { StaleNotice, Command, Text } from "./text.js";
+import { pluralize } from "./words.js";
 
-interface Verdict {
+interface HealthSummary {
   tone: "good" | "warn" | "bad" | "dim";
   text: string;
 }
 
 /** Whether the cluster is well, in a few words. */
-function verdict({ data, error }: Poll<Cluster>): Verdict {
+function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
-  const { nodes, leader, trouble, failures_tolerated: left } = data;
+  const { nodes, leader, trouble, failures_tolerated: tolerated } = data;
   // What to do about it stands in the view of the cluster.
   if (trouble || leader === null) return { tone: "bad", text: trouble?.split(". ")[0] ?? "No leader" };
-  const differs = nodes.find((node) => node.differs_at !== null);
-  if (differs) return { tone: "bad", text: `Node ${differs.id} has diverged` };
-  const more = left ? `tolerates ${counted(left, "node failure")}` : "cannot tolerate another node failure";
-  const silent = nodes.filter((node) => !node.up).map((node) => node.id);
-  if (silent.length) return { tone: "warn", text: `${silent.length > 1 ? "Nodes" : "Node"} ${silent.join(", ")} unreachable: ${more}` };
+  const diverged = nodes.find((node) => node.differs_at !== null);
+  if (diverged) return { tone: "bad", text: `Node ${diverged.id} has diverged` };
+  const tolerance = tolerated ? `tolerates ${pluralize(tolerated, "node failure")}` : "cannot tolerate another node failure";
+  const unreachable = nodes.filter((node) => !node.up).map((node) => node.id);
+  if (unreachable.length)
+    return { tone: "warn", text: `${unreachable.length > 1 ? "Nodes" : "Node"} ${unreachable.join(", ")} unreachable: ${tolerance}` };
   if (nodes.length === 1) return { tone: "good", text: "Healthy (single node, no redundancy)" };
-  return left ? { tone: "good", text: `Healthy: ${more}` } : { tone: "warn", text: `Degraded: ${more}` };
+  return tolerated ? { tone: "good", text: `Healthy: ${tolerance}` } : { tone: "warn", text: `Degraded: ${tolerance}` };
 }
 
 /** The consoles of other machines, for when this node is gone or cut off: they are likely at the same port. */
-function Elsewhere({ nodes }: { nodes: Node[] }) {
+function OtherNodeLinks({ nodes }: { nodes: Node[] }) {
   const hosts = nodes.map(({ id, address }) => ({ id, host: address.replace(/:\d+$/, "") }));
   const others = hosts.filter(({ host }) => host && host !== location.hostname && !/^(127\.|localhost)/.test(host));
   return (
@@ -43,7 +44,7 @@ function Elsewhere({ nodes }: { nodes: Node[] }) {
 
 /** The nodes in the head of the page: the leader is filled, a silent one is struck out. */
 export function Health({ cluster }: { cluster: Poll<Cluster> }) {
-  const { tone, text } = verdict(cluster);
+  const { tone, text } = summarizeHealth(cluster);
   return (
     <div class={`health ${tone}`}>
       <a href={href({ view: "cluster", lock: "" })}>
@@ -54,26 +55,26 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
         ))}
         <span role="status">{text}</span>
       </a>
-      {cluster.error === SILENT && <Elsewhere nodes={cluster.data?.nodes.filter((node) => node.up) ?? []} />}
-      {cluster.data?.trouble && <Elsewhere nodes={cluster.data.nodes.filter((node) => !node.up)} />}
+      {cluster.error === UNREACHABLE_MESSAGE && <OtherNodeLinks nodes={cluster.data?.nodes.filter((node) => node.up) ?? []} />}
+      {cluster.data?.trouble && <OtherNodeLinks nodes={cluster.data.nodes.filter((node) => !node.up)} />}
     </div>
   );
 }
 
-function remarks({ nodes, level, advice }: Cluster): string[] {
+function warnings({ nodes, level, advice }: Cluster): string[] {
   const up = nodes.filter((node) => node.up);
   const versions = new Set(up.map((node) => node.version));
   const highest = Math.min(...up.map((node) => node.level_max ?? level));
-  const said = [];
-  if (advice) said.push(advice);
-  if (versions.size > 1) said.push("The nodes are running different versions. Finish the upgrade.");
+  const messages = [];
+  if (advice) messages.push(advice);
+  if (versions.size > 1) messages.push("The nodes are running different versions. Finish the upgrade.");
   else if (up.length === nodes.length && highest > level)
-    said.push(`All nodes support format level ${highest}: run leasehold cluster raise-level.`);
-  return said;
+    messages.push(`All nodes support format level ${highest}: run leasehold cluster raise-level.`);
+  return messages;
 }
 
-function NodeRow({ node, lead }: { node: Node; lead: number }) {
-  const lag = node.up ? Math.max(0, lead - node.applied) : null;
+function NodeRow({ node, highestApplied }: { node: Node; highestApplied: number }) {
+  const lag = node.up ? Math.max(0, highestApplied - node.applied) : null;
   const role = node.catching_up === null ? node.role : `joining (${node.catching_up}%)`;
   return (
     <tr>
@@ -100,19 +101,19 @@ function NodeRow({ node, lead }: { node: Node; lead: number }) {
 
 export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
   const { data, at, error } = cluster;
-  const lead = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
-  const heads = ["Node", "Address", "Peer address", "Role", "Applied", "Lag", "State", "Version", "TLS"];
+  const highestApplied = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
+  const headings = ["Node", "Address", "Peer address", "Role", "Applied", "Lag", "State", "Version", "TLS"];
   return (
     <section class="list" aria-label="Cluster">
       <header>
         <h2>Cluster</h2>
-        <Age at={at} error={error} />
+        <StaleNotice at={at} error={error} />
       </header>
       {data?.trouble && <p class="bad">{data.trouble}</p>}
       {data &&
-        remarks(data).map((remark) => (
-          <p key={remark} class="warn">
-            {remark}
+        warnings(data).map((warning) => (
+          <p key={warning} class="warn">
+            {warning}
           </p>
         ))}
       {data && (
@@ -120,16 +121,16 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
           <table class="nodes">
             <thead>
               <tr>
-                {heads.map((head) => (
-                  <th key={head} scope="col" class={/Node|Applied|Lag/.test(head) ? "n" : ""}>
-                    {head}
+                {headings.map((heading) => (
+                  <th key={heading} scope="col" class={/Node|Applied|Lag/.test(heading) ? "n" : ""}>
+                    {heading}
                   </th>
                 ))}
               </tr>
             </thead>
             <tbody>
               {data.nodes.map((node) => (
-                <NodeRow key={node.id} node={node} lead={lead} />
+                <NodeRow key={node.id} node={node} highestApplied={highestApplied} />
               ))}
             </tbody>
           </table>
@@ -140,7 +141,7 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
           Format level {data.level}, term {data.term}, cluster {data.cluster_id}
         </p>
       )}
-      <Command verb="cluster status" isClusterWide />
+      <Command subcommand="cluster status" isClusterWide />
     </section>
   );
 }

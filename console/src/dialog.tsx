@@ -1,8 +1,8 @@
-import { admin, reader, Refusal } from "./api.js";
+import { adminCredential, readCredential, ApiError } from "./api.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h, type ComponentChildren } from "./preact.js";
 
-interface Asking {
+interface DialogProps {
   title: ComponentChildren;
   /** What will happen. */
   children: ComponentChildren;
@@ -11,52 +11,52 @@ interface Asking {
   /** On the button that does it. */
   label: string;
   /** The reason is told to this one. None: no reason is asked for. */
-  toldTo?: ComponentChildren;
+  reasonRecipient?: ComponentChildren;
   run: (credential: string, reason: string) => Promise<void>;
-  onEnd: () => void;
+  onClose: () => void;
 }
 
 /** Asks before something is taken from somebody, and for what gives the right to do so. */
-export function Dialog({ title, children, command, label, toldTo, run, onEnd }: Asking) {
+export function Dialog({ title, children, command, label, reasonRecipient, run, onClose }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [reason, setReason] = useState("");
   const [secret, setSecret] = useState("");
-  const [isAsked, setAsked] = useState(!admin.value && !reader.value);
+  const [needsSecret, setNeedsSecret] = useState(!adminCredential.value && !readCredential.value);
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
   useLayoutEffect(() => dialog.current!.showModal(), []);
   useLayoutEffect(() => {
     // The one that was given was not enough.
-    if (isAsked && (reason || !toldTo)) dialog.current!.querySelector<HTMLElement>("[name=secret]")!.focus();
-  }, [isAsked]);
+    if (needsSecret && (reason || !reasonRecipient)) dialog.current!.querySelector<HTMLElement>("[name=secret]")!.focus();
+  }, [needsSecret]);
   const submit = async (event: Event) => {
     event.preventDefault();
     if (isBusy) return;
     setBusy(true);
     setError("");
-    const credential = secret.trim() || admin.value || reader.value;
+    const credential = secret.trim() || adminCredential.value || readCredential.value;
     try {
       await run(credential, reason.trim());
-      if (secret) admin.keep(credential);
+      if (secret) adminCredential.save(credential);
       // It may show more than the token that was enough to read.
-      if (secret && reader.value) reader.keep(credential);
+      if (secret && readCredential.value) readCredential.save(credential);
       dialog.current?.close();
     } catch (error) {
-      const isRefused = error instanceof Refusal;
-      if (isRefused && [401, 403].includes(error.status)) setAsked(true);
-      setError(isRefused ? error.message : "No response: the request may have taken effect. Retrying is safe.");
+      const isApiError = error instanceof ApiError;
+      if (isApiError && [401, 403].includes(error.status)) setNeedsSecret(true);
+      setError(isApiError ? error.message : "No response: the request may have taken effect. Retrying is safe.");
     }
     setBusy(false);
   };
-  const isInClear = location.protocol === "http:" && !/^(localhost|127\..*|\[::1\])$/.test(location.hostname);
+  const isUnencrypted = location.protocol === "http:" && !/^(localhost|127\..*|\[::1\])$/.test(location.hostname);
   return (
-    <dialog ref={dialog} onClose={onEnd} aria-labelledby="asked">
+    <dialog ref={dialog} onClose={onClose} aria-labelledby="asked">
       <form onSubmit={submit}>
         <h2 id="asked">{title}</h2>
         {children}
-        {toldTo && (
+        {reasonRecipient && (
           <label>
-            <span>Reason (logged, and shown to {toldTo})</span>
+            <span>Reason (logged, and shown to {reasonRecipient})</span>
             <input
               name="reason"
               required
@@ -69,7 +69,7 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }: 
             />
           </label>
         )}
-        {isAsked && (
+        {needsSecret && (
           <label>
             <span>Admin token or console password (kept until you close this tab)</span>
             <input
@@ -82,7 +82,9 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }: 
             />
           </label>
         )}
-        {isAsked && isInClear && <p class="warn">This connection is not encrypted: anyone on the network path can read what you enter.</p>}
+        {needsSecret && isUnencrypted && (
+          <p class="warn">This connection is not encrypted: anyone on the network path can read what you enter.</p>
+        )}
         {command(reason.trim())}
         <p class="bad" role="alert">
           {error}

@@ -1,17 +1,17 @@
-import { reader, Refusal, send, type WatchEvent } from "./api.js";
+import { readCredential, ApiError, send, type WatchEvent } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
 import { href } from "./route.js";
 import { Text } from "./text.js";
-import { ending } from "./words.js";
+import { describeEndReason } from "./words.js";
 
 const SHOWN_MAX = 100;
 /** More than so many events in a second are too many to read, and for a node to send to a page. */
 const RATE_MAX = 500;
-const PAUSE_MS_MAX = 30_000;
+const BACKOFF_MS_MAX = 30_000;
 
 /** What stands before and after the lock. */
-const WORDS: Record<string, [string, string?]> = {
+const EVENT_PHRASES: Record<string, [string, string?]> = {
   queued: ["queued for"],
   granted: ["acquired"],
   released: ["released"],
@@ -25,42 +25,42 @@ const WORDS: Record<string, [string, string?]> = {
   session_lost: ["– session ended"],
 };
 
-interface Line extends WatchEvent {
+interface EventRow extends WatchEvent {
   time: string;
 }
 
 /** Reads server-sent events until they end. EventSource can neither POST nor send a token. */
-async function follow(target: object, on: (event: WatchEvent) => void, signal: AbortSignal): Promise<void> {
-  const answer = await send("events", target, reader.value, signal);
-  const text = answer.body!.pipeThrough(new TextDecoderStream()).getReader();
+async function streamEvents(target: object, handleEvent: (event: WatchEvent) => void, signal: AbortSignal): Promise<void> {
+  const response = await send("events", target, readCredential.value, signal);
+  const text = response.body!.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (let read = await text.read(); !read.done; read = await text.read()) {
     const blocks = (rest + read.value).split(/\r?\n\r?\n/);
     rest = blocks.pop()!;
     for (const block of blocks) {
       const data = block.split(/\r?\n/).filter((line) => line.startsWith("data:"));
-      if (data.length) on(JSON.parse(data.map((line) => line.slice(5)).join("\n")));
+      if (data.length) handleEvent(JSON.parse(data.map((line) => line.slice(5)).join("\n")));
     }
   }
 }
 
 /** Who waits again keeps its place: that is no news. */
-function isNews(event: WatchEvent, waiting: Set<string>): boolean {
-  const who = `${event.lease ?? ""}\n${event.owner ?? ""}`;
+function shouldShow(event: WatchEvent, waiting: Set<string>): boolean {
+  const waiterKey = `${event.lease ?? ""}\n${event.owner ?? ""}`;
   if (event.type !== "queued") {
-    waiting.delete(who);
-    return event.type in WORDS;
+    waiting.delete(waiterKey);
+    return event.type in EVENT_PHRASES;
   }
-  const isNew = !waiting.has(who);
-  waiting.add(who);
+  const isNew = !waiting.has(waiterKey);
+  waiting.add(waiterKey);
   return isNew;
 }
 
-function EventLine({ line, isNamed }: { line: Line; isNamed: boolean }) {
-  const [before, after] = WORDS[line.type]!;
+function EventLine({ line, showsLockName }: { line: EventRow; showsLockName: boolean }) {
+  const [before, after] = EVENT_PHRASES[line.type]!;
   const lock =
     line.name &&
-    (isNamed ? (
+    (showsLockName ? (
       <a href={href({ lock: line.name })}>
         <Text of={line.name} />
       </a>
@@ -72,7 +72,7 @@ function EventLine({ line, isNamed }: { line: Line; isNamed: boolean }) {
       <time>{line.time}</time>
       <span>
         <Text of={line.owner ?? "The holder"} /> {before} {lock} {after}
-        {/lost/.test(line.type) && `(${ending(line.reason)})`}
+        {/lost/.test(line.type) && `(${describeEndReason(line.reason)})`}
         {line.note && (
           <q>
             <Text of={line.note} />
@@ -83,40 +83,40 @@ function EventLine({ line, isNamed }: { line: Line; isNamed: boolean }) {
   );
 }
 
-interface Followed {
+interface EventsProps {
   namespace: string;
   /** One lock. Otherwise all whose names begin with `prefix`. */
   name?: string;
   prefix?: string;
   /** Is called after each change. */
-  onNews?: () => void;
+  onEvent?: () => void;
 }
 
 /** What happens from now on. */
-export function Events({ namespace, name, prefix, onNews }: Followed) {
-  const [lines, setLines] = useState<Line[]>([]);
-  const [isFlood, setFlood] = useState(false);
+export function Events({ namespace, name, prefix, onEvent }: EventsProps) {
+  const [lines, setLines] = useState<EventRow[]>([]);
+  const [isThrottled, setThrottled] = useState(false);
   /** What stays while the pointer is there. */
-  const [read, setRead] = useState<Line[]>();
-  const told = useRef(onNews);
-  told.current = onNews;
+  const [frozenLines, setFrozenLines] = useState<EventRow[]>();
+  const onEventRef = useRef(onEvent);
+  onEventRef.current = onEvent;
   useEffect(() => {
-    if (isFlood) return;
+    if (isThrottled) return;
     const waiting = new Set<string>();
     let stream = new AbortController();
     let after: string | undefined;
     let [timer, failures, second, count] = [0, 0, 0, 0];
-    const on = (event: WatchEvent) => {
+    const handleEvent = (event: WatchEvent) => {
       after = event.revision ?? after;
       failures = 0;
       const now = Math.floor(performance.now() / 1_000);
       count = now === second ? count + 1 : 1;
       second = now;
-      if (count > RATE_MAX) return setFlood(true);
-      if (!isNews(event, waiting)) return;
+      if (count > RATE_MAX) return setThrottled(true);
+      if (!shouldShow(event, waiting)) return;
       const line = { ...event, time: new Date().toTimeString().slice(0, 8) };
       setLines((before) => [line, ...before].slice(0, SHOWN_MAX));
-      told.current?.();
+      onEventRef.current?.();
     };
     const start = async () => {
       stream.abort();
@@ -125,11 +125,11 @@ export function Events({ namespace, name, prefix, onNews }: Followed) {
       if (document.hidden) return;
       const { signal } = (stream = new AbortController());
       const target = { namespace, ...(name ? { name } : prefix && { prefix }), ...(after && { after }) };
-      await follow(target, on, signal).catch((error) => {
+      await streamEvents(target, handleEvent, signal).catch((error) => {
         // The node has forgotten what followed: go on from now.
-        if (error instanceof Refusal && error.status < 500) after = undefined;
+        if (error instanceof ApiError && error.status < 500) after = undefined;
       });
-      if (!signal.aborted) timer = setTimeout(start, Math.min(PAUSE_MS_MAX, 1_000 * 2 ** failures++));
+      if (!signal.aborted) timer = setTimeout(start, Math.min(BACKOFF_MS_MAX, 1_000 * 2 ** failures++));
     };
     document.addEventListener("visibilitychange", start);
     start();
@@ -138,29 +138,29 @@ export function Events({ namespace, name, prefix, onNews }: Followed) {
       clearTimeout(timer);
       document.removeEventListener("visibilitychange", start);
     };
-  }, [namespace, name, prefix, isFlood]);
+  }, [namespace, name, prefix, isThrottled]);
   return (
     <section>
-      <h3>Recent events{read && read !== lines && <small> paused while you read</small>}</h3>
+      <h3>Recent events{frozenLines && frozenLines !== lines && <small> paused while you read</small>}</h3>
       <ol
         class="events"
         tabIndex={0}
         aria-label="Recent events"
-        onPointerEnter={() => setRead(lines)}
-        onPointerLeave={() => setRead(undefined)}
+        onPointerEnter={() => setFrozenLines(lines)}
+        onPointerLeave={() => setFrozenLines(undefined)}
       >
-        {isFlood && (
+        {isThrottled && (
           <li>
             More than {RATE_MAX} events/s, paused.{" "}
-            <button type="button" onClick={() => setFlood(false)}>
+            <button type="button" onClick={() => setThrottled(false)}>
               Resume
             </button>
           </li>
         )}
-        {(read ?? lines).map((line) => (
-          <EventLine key={line.revision + line.type + line.token} line={line} isNamed={!name} />
+        {(frozenLines ?? lines).map((line) => (
+          <EventLine key={line.revision + line.type + line.token} line={line} showsLockName={!name} />
         ))}
-        {!lines.length && !isFlood && <li class="dim">No events yet</li>}
+        {!lines.length && !isThrottled && <li class="dim">No events yet</li>}
       </ol>
     </section>
   );

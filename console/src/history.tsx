@@ -1,10 +1,10 @@
 import type { History, HistoryEntry } from "./api.js";
 import { useState } from "./hooks.js";
-import { modeText } from "./list.js";
+import { formatMode } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { Age, Command, NoAnswer, Text } from "./text.js";
-import { ending, operands, span } from "./words.js";
+import { StaleNotice, Command, Placeholder, Text } from "./text.js";
+import { describeEndReason, shellOperands, formatDuration } from "./words.js";
 
 /** Each request makes the node scan its recent events. */
 const POLL_MS = 5_000;
@@ -12,50 +12,50 @@ const POLL_MS = 5_000;
 const [LIMIT, LIMIT_MAX] = [20, 1_000];
 
 /** Reasons that mean something else for a wait. An HTTP client leaves the queue by releasing its hold. */
-const WAIT_ENDS: Record<string, string> = { expired: "timed out", released: "cancelled" };
+const WAIT_END_LABELS: Record<string, string> = { expired: "timed out", released: "cancelled" };
 
 /** The local time, with the date unless it is today's. */
-function timestamp(unixMs: number, nowUnixMs: number): string {
+function formatTimestamp(unixMs: number, nowUnixMs: number): string {
   const time = new Date(unixMs);
   const isToday = time.toDateString() === new Date(nowUnixMs).toDateString();
   const date = isToday ? "" : `${time.toLocaleDateString("en", { month: "short", day: "numeric" })} `;
   return date + time.toTimeString().slice(0, 8);
 }
 
-const duration = (ms: number) => (ms < 1_000 ? `${ms} ms` : span(ms));
+const formatPreciseDuration = (ms: number) => (ms < 1_000 ? `${ms} ms` : formatDuration(ms));
 
 /** When an entry was queued, acquired and ended. A start that the node no longer knows is drawn at the start of the history. */
-function phases(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History) {
+function phaseTimes(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History) {
   const ended = entry.ended_unix_ms ?? now_unix_ms;
   const acquired = entry.token ? (entry.acquired_unix_ms ?? since_unix_ms) : ended;
   return { queued: acquired - (entry.waited_ms ?? 0), acquired, ended };
 }
 
 function outcome({ token, reason, ended_unix_ms }: HistoryEntry): [tone: string, text: string] {
-  if (!token) return ["warn", `not acquired: ${WAIT_ENDS[reason ?? ""] ?? ending(reason)}`];
+  if (!token) return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
   if (ended_unix_ms === null) return ["good", "still held"];
-  return [reason === "expired" || reason === "forced" ? "bad" : "dim", ending(reason)];
+  return [reason === "expired" || reason === "forced" ? "bad" : "dim", describeEndReason(reason)];
 }
 
 /** One entry, with a bar on a time axis that runs from `start` to `end`. */
 function Entry({ entry, history, start, end }: { entry: HistoryEntry; history: History; start: number; end: number }) {
   const { token, mode, waited_ms, held_ms, note } = entry;
-  const { queued, acquired, ended } = phases(entry, history);
+  const { queued, acquired, ended } = phaseTimes(entry, history);
   const percent = (ms: number) => `${(100 * ms) / Math.max(1, end - start)}%`;
   const bar = (from: number, to: number) => ({ left: percent(from - start), width: percent(Math.max(0, to - from)) });
-  const time = (unixMs: number) => timestamp(unixMs, history.now_unix_ms);
+  const time = (unixMs: number) => formatTimestamp(unixMs, history.now_unix_ms);
   const from = token && entry.acquired_unix_ms === null ? `before ${time(acquired)}` : time(token ? acquired : queued);
   const details = [
     `${from} – ${entry.ended_unix_ms === null ? "now" : time(ended)}`,
-    waited_ms && `waited ${duration(waited_ms)}`,
-    held_ms !== null && `held ${duration(held_ms)}`,
+    waited_ms && `waited ${formatPreciseDuration(waited_ms)}`,
+    held_ms !== null && `held ${formatPreciseDuration(held_ms)}`,
   ];
   const [tone, text] = outcome(entry);
   return (
     <li title={token ? `Fencing token ${token}` : undefined}>
       <span>
         <Text of={entry.owner} />
-        <small>{mode && modeText({ ...entry, mode })}</small>
+        <small>{mode && formatMode({ ...entry, mode })}</small>
       </span>
       <small class={tone}>{text}</small>
       <div class="track" aria-hidden="true">
@@ -75,16 +75,16 @@ function Entry({ entry, history, start, end }: { entry: HistoryEntry; history: H
 }
 
 function Timeline({ history }: { history: History }) {
-  const all = history.entries.map((entry) => phases(entry, history));
+  const all = history.entries.map((entry) => phaseTimes(entry, history));
   const [start, end] = [Math.min(...all.map(({ queued }) => queued)), Math.max(...all.map(({ ended }) => ended))];
   return (
     <>
       <p class="axis">
-        <small>{timestamp(start, history.now_unix_ms)}</small>
+        <small>{formatTimestamp(start, history.now_unix_ms)}</small>
         <small class="track" aria-hidden="true">
           <i class="waited" /> waiting <i class="held" /> holding
         </small>
-        <small>{timestamp(end, history.now_unix_ms)}</small>
+        <small>{formatTimestamp(end, history.now_unix_ms)}</small>
       </p>
       <ol>
         {history.entries.map((entry) => (
@@ -96,15 +96,15 @@ function Timeline({ history }: { history: History }) {
 }
 
 /** The current and recent holders of a lock, newest first. */
-export function HistoryOf({ namespace, name }: { namespace: string; name: string }) {
+export function LockHistory({ namespace, name }: { namespace: string; name: string }) {
   const [limit, setLimit] = useState(LIMIT);
   const { data, at, error } = usePoll<History>("history", { namespace, name, limit }, POLL_MS);
   return (
     <section class="history">
       <h3>
-        History <Age at={at} error={error} />
+        History <StaleNotice at={at} error={error} />
       </h3>
-      {!data && <NoAnswer error={error} />}
+      {!data && <Placeholder error={error} />}
       {data && data.entries.length > 0 && <Timeline history={data} />}
       {data?.truncated && limit < LIMIT_MAX && (
         <button type="button" onClick={() => setLimit(LIMIT_MAX)}>
@@ -114,10 +114,10 @@ export function HistoryOf({ namespace, name }: { namespace: string; name: string
       {data && (
         <p class="dim">
           {data.truncated ? `Showing the newest ${data.entries.length} entries. ` : !data.entries.length && "No recent holders. "}
-          This node's history starts at {timestamp(data.since_unix_ms, data.now_unix_ms)}.
+          This node's history starts at {formatTimestamp(data.since_unix_ms, data.now_unix_ms)}.
         </p>
       )}
-      <Command verb="history" rest={operands(name)} />
+      <Command subcommand="history" rest={shellOperands(name)} />
     </section>
   );
 }

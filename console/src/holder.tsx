@@ -1,40 +1,40 @@
 import type { Holder } from "./api.js";
 import { useRef } from "./hooks.js";
-import { modeText } from "./list.js";
+import { formatMode } from "./list.js";
 import { h } from "./preact.js";
-import { Span, Text } from "./text.js";
+import { Duration, Text } from "./text.js";
 
 /** An answer takes its time, so the same end of a lease seems to move by as much. */
 const JITTER_MS = 500;
 
 /** What was seen of the lease of a holder. */
-interface Lease {
+interface ObservedLease {
   end: number;
   /** When it was renewed, and for how long. None: not since the lock is open. */
   renewed?: { at: number; ttl: number };
 }
 
 /** Tells when holders were seen to renew: their leases end later than in the answer before. */
-export function useRenewals(holders: Holder[], at: number): (holder: Holder) => Lease["renewed"] {
-  const seen = useRef(new Map<string, Lease>()).current;
+export function useRenewals(holders: Holder[], at: number): (holder: Holder) => ObservedLease["renewed"] {
+  const leases = useRef(new Map<string, ObservedLease>()).current;
   for (const { token, left_ms } of holders) {
     const end = at + left_ms;
-    const before = seen.get(token);
-    if (!before) seen.set(token, { end });
-    else if (end > before.end + JITTER_MS) seen.set(token, { end, renewed: { at, ttl: left_ms } });
+    const before = leases.get(token);
+    if (!before) leases.set(token, { end });
+    else if (end > before.end + JITTER_MS) leases.set(token, { end, renewed: { at, ttl: left_ms } });
   }
-  return ({ token }) => seen.get(token)?.renewed;
+  return ({ token }) => leases.get(token)?.renewed;
 }
 
-interface Shown {
+interface HolderCardProps {
   holder: Holder;
   at: number;
-  renewed: Lease["renewed"];
-  onTake: () => void;
+  renewed: ObservedLease["renewed"];
+  onForceRelease: () => void;
 }
 
 /** Who has the lock, since when, and whether it is alive. */
-export function HolderCard({ holder, at, renewed, onTake }: Shown) {
+export function HolderCard({ holder, at, renewed, onForceRelease }: HolderCardProps) {
   const { token, lease, actor, metadata, value, value_hex } = holder;
   const details = { token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
   return (
@@ -43,17 +43,17 @@ export function HolderCard({ holder, at, renewed, onTake }: Shown) {
         <strong>
           <Text of={holder.owner} />
         </strong>
-        {modeText(holder)} has held this lock for <Span ms={holder.held_ms} at={at} />
+        {formatMode(holder)} has held this lock for <Duration ms={holder.held_ms} at={at} />
       </p>
       {renewed ? (
         // Clients renew three times as often as they must.
         <p class={holder.left_ms > renewed.ttl / 3 ? "good" : "bad"}>
-          {holder.left_ms > renewed.ttl / 3 ? "Active" : "Not renewing"}: last renewed <Span ms={0} at={renewed.at} isOwn /> ago, expires in{" "}
-          <Span ms={holder.left_ms} at={at} isLeft />
+          {holder.left_ms > renewed.ttl / 3 ? "Active" : "Not renewing"}: last renewed <Duration ms={0} at={renewed.at} isLocal /> ago,
+          expires in <Duration ms={holder.left_ms} at={at} isCountdown />
         </p>
       ) : (
         <p class="dim">
-          Expires in <Span ms={holder.left_ms} at={at} isLeft /> unless renewed
+          Expires in <Duration ms={holder.left_ms} at={at} isCountdown /> unless renewed
         </p>
       )}
       <dl>
@@ -67,7 +67,7 @@ export function HolderCard({ holder, at, renewed, onTake }: Shown) {
             ],
         )}
       </dl>
-      <button type="button" class="act" data-take onClick={onTake}>
+      <button type="button" class="act" data-take onClick={onForceRelease}>
         Force release…
       </button>
     </li>

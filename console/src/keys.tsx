@@ -1,6 +1,6 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
-import { go, route, type View } from "./route.js";
+import { navigate, route, type View } from "./route.js";
 
 export const VIEWS: [View, string][] = [
   ["waits", "Contended"],
@@ -9,7 +9,7 @@ export const VIEWS: [View, string][] = [
   ["cluster", "Cluster"],
 ];
 
-const KEYS = [
+const SHORTCUTS = [
   ["/", "Find a lock"],
   ["↓ ↑  or  j k", "Move through the list"],
   ["Enter", "Open"],
@@ -23,53 +23,53 @@ const KEYS = [
 const openRow = () => document.querySelector<HTMLElement>('tr[aria-current="true"] [data-row]');
 
 /** Moves the focus by some rows, from where it is in the list, or from the open lock. */
-function move(by: number): void {
+function moveFocus(by: number): void {
   const rows = [...document.querySelectorAll<HTMLElement>("[data-row]")];
   const focused = rows.indexOf(document.activeElement as HTMLElement);
   const from = focused < 0 ? rows.indexOf(openRow()!) : focused;
   rows[from < 0 ? 0 : Math.min(rows.length - 1, Math.max(0, from + by))]?.focus();
 }
 
-function close(): void {
+function closeLock(): void {
   const row = openRow();
-  if (route.value.lock) go({ lock: "" });
+  if (route.value.lock) navigate({ lock: "" });
   // On a narrow screen the list is back by then.
   requestAnimationFrame(() => row?.focus());
 }
 
-export function Keys() {
-  const [isShown, show] = useState(false);
+export function KeyboardShortcuts() {
+  const [isShown, setShown] = useState(false);
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => (isShown ? dialog.current!.showModal() : undefined), [isShown]);
   useEffect(() => {
-    const press = (event: KeyboardEvent) => {
+    const onKeyDown = (event: KeyboardEvent) => {
       const target = event.target as HTMLElement;
       if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
-      if (event.key === "Escape") return target.matches("input") ? target.blur() : close();
+      if (event.key === "Escape") return target.matches("input") ? target.blur() : closeLock();
       if (target.matches("input")) return;
-      const act = {
+      const action = {
         "/": () => document.querySelector<HTMLInputElement>("#find")!.select(),
-        j: () => move(1),
-        ArrowDown: () => move(1),
-        k: () => move(-1),
-        ArrowUp: () => move(-1),
+        j: () => moveFocus(1),
+        ArrowDown: () => moveFocus(1),
+        k: () => moveFocus(-1),
+        ArrowUp: () => moveFocus(-1),
         t: () => document.querySelector<HTMLElement>("[data-take]")?.click(),
-        "?": () => show(true),
+        "?": () => setShown(true),
       }[event.key];
       const view = VIEWS[Number(event.key) - 1];
-      if (!act && !view) return;
+      if (!action && !view) return;
       event.preventDefault();
-      if (act) act();
-      else go({ view: view![0], lock: "" });
+      if (action) action();
+      else navigate({ view: view![0], lock: "" });
     };
-    addEventListener("keydown", press);
-    return () => removeEventListener("keydown", press);
+    addEventListener("keydown", onKeyDown);
+    return () => removeEventListener("keydown", onKeyDown);
   }, []);
   return (
-    <dialog ref={dialog} onClose={() => show(false)} aria-labelledby="keys">
+    <dialog ref={dialog} onClose={() => setShown(false)} aria-labelledby="keys">
       <form method="dialog">
         <h2 id="keys">Keyboard shortcuts</h2>
-        <dl class="keys">{KEYS.map(([key, what]) => [<dt>{key}</dt>, <dd>{what}</dd>])}</dl>
+        <dl class="keys">{SHORTCUTS.map(([key, description]) => [<dt>{key}</dt>, <dd>{description}</dd>])}</dl>
         <footer>
           <button>Close</button>
         </footer>

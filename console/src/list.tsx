@@ -1,18 +1,18 @@
 import type { Holder, Lock, Locks } from "./api.js";
-import { lockId, Waits } from "./chain.js";
+import { lockId, WaitGraph } from "./chain.js";
 import { useMemo, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
-import { go, href, isAllNamespaces, namespacesOf, route } from "./route.js";
-import { useSteady } from "./steady.js";
-import { Age, Command, NoAnswer, Span, Text } from "./text.js";
-import { operands } from "./words.js";
+import { navigate, href, isAllNamespaces, namespacesOf, route } from "./route.js";
+import { useStableRows } from "./steady.js";
+import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
+import { shellOperands } from "./words.js";
 
 export const PAGE_SIZE = 100;
 const POLL_MS = 3_000;
 
 /** ` shared`, ` 2 of 5 permits`; nothing for an exclusive holder. */
-export function modeText({ mode, permits, limit }: { mode: string; permits?: number; limit?: number }): string {
+export function formatMode({ mode, permits, limit }: { mode: string; permits?: number; limit?: number }): string {
   return mode === "exclusive" ? "" : mode === "permits" ? ` ${permits} of ${limit} permits` : ` ${mode}`;
 }
 
@@ -26,7 +26,7 @@ function HeldBy({ lock, at }: { lock: Lock; at: number }) {
       <>
         <Text of={first.owner} />
         <small>
-          {modeText(first)}
+          {formatMode(first)}
           {others > 0 && ` and ${others} more`}
         </small>
       </>
@@ -35,7 +35,7 @@ function HeldBy({ lock, at }: { lock: Lock; at: number }) {
   if (!lock.delay_left_ms) return <small>not held</small>;
   return (
     <small>
-      lock delay, <Span ms={lock.delay_left_ms} at={at} isLeft /> left
+      lock delay, <Duration ms={lock.delay_left_ms} at={at} isCountdown /> left
     </small>
   );
 }
@@ -54,16 +54,16 @@ export function LockName({ lock }: { lock: Lock }) {
   );
 }
 
-interface Listed {
+interface LockRowProps {
   lock: Lock;
   at: number;
-  isGone: boolean;
+  isRemoved: boolean;
   isFirst: boolean;
   /** Who is at the root of the chain, if that is another one than the holder. */
   root: Holder | undefined;
 }
 
-function LockRow({ lock, at, isGone, isFirst, root }: Listed) {
+function LockRow({ lock, at, isRemoved, isFirst, root }: LockRowProps) {
   const isOpen = route.value.lock === lock.name && route.value.namespace === lock.namespace;
   const link = href({ namespace: lock.namespace, lock: lock.name });
   // The link itself can also open another tab.
@@ -71,7 +71,7 @@ function LockRow({ lock, at, isGone, isFirst, root }: Listed) {
     if (getSelection()?.isCollapsed && !(event.target as Element).closest("a")) location.hash = link;
   };
   return (
-    <tr class={isGone ? "gone" : ""} aria-current={isOpen} onClick={open}>
+    <tr class={isRemoved ? "gone" : ""} aria-current={isOpen} onClick={open}>
       <th scope="row">
         <a href={link} data-row tabIndex={isOpen || isFirst ? 0 : -1}>
           <LockName lock={lock} />
@@ -80,49 +80,55 @@ function LockRow({ lock, at, isGone, isFirst, root }: Listed) {
       <td class="by">
         <HeldBy lock={lock} at={at} />
       </td>
-      <td class="n for">{lock.holders[0] && <Span ms={lock.holders[0].held_ms} at={at} />}</td>
+      <td class="n for">{lock.holders[0] && <Duration ms={lock.holders[0].held_ms} at={at} />}</td>
       <td class="n count">{lock.waiter_count || ""}</td>
-      <td class="n wait">{isGone ? "cleared" : lock.waiter_count > 0 && <Span ms={longestWait(lock)} at={at} />}</td>
+      <td class="n wait">{isRemoved ? "cleared" : lock.waiter_count > 0 && <Duration ms={longestWait(lock)} at={at} />}</td>
       <td class="root">{root && <Text of={root.owner} />}</td>
     </tr>
   );
 }
 
 /** A page of locks, of one view, namespace and search. `top` has the first page of those that are waited for the longest. */
-export function List({ top }: { top: Poll<Locks> }) {
-  const shown = route.use();
-  const { view, find } = shown;
-  const isWaits = view === "waits";
-  const isAll = isAllNamespaces(shown);
+export function LockList({ contended }: { contended: Poll<Locks> }) {
+  const current = route.use();
+  const { view, find } = current;
+  const isContendedView = view === "waits";
+  const isAll = isAllNamespaces(current);
   const [pages, setPages] = useState<string[]>([]);
   const token = pages.at(-1);
-  const isTop = isWaits && !find && !token;
-  const wanted = { ...namespacesOf(shown), prefix: find, longest_wait_first: isWaits, page_size: PAGE_SIZE, page_token: token ?? "" };
-  const own = usePoll<Locks>("locks", isTop ? undefined : wanted, POLL_MS);
-  const { data, at, of, error } = isTop ? top : own;
-  const { rows, hasMoved, sort, reading } = useSteady(data?.locks ?? [], lockId, of);
-  const waits = useMemo(() => new Waits([{ locks: top.data?.locks ?? [], at: top.at }]), [top.data]);
+  const usesSharedPoll = isContendedView && !find && !token;
+  const request = {
+    ...namespacesOf(current),
+    prefix: find,
+    longest_wait_first: isContendedView,
+    page_size: PAGE_SIZE,
+    page_token: token ?? "",
+  };
+  const ownPoll = usePoll<Locks>("locks", usesSharedPoll ? undefined : request, POLL_MS);
+  const { data, at, queryKey, error } = usesSharedPoll ? contended : ownPoll;
+  const { rows, isOutOfOrder, sort, interactionHandlers } = useStableRows(data?.locks ?? [], lockId, queryKey);
+  const waits = useMemo(() => new WaitGraph([{ locks: contended.data?.locks ?? [], at: contended.at }]), [contended.data]);
   const root = (lock: Lock) => {
     const { links } = waits.chain({ lock, at });
     return links.length > 1 ? links.at(-1)!.holder : undefined;
   };
   const flag = isAll ? "--all-namespaces" : "--longest-wait";
-  const rest = isWaits ? `${flag} --limit ${PAGE_SIZE}${find && ` ${operands(find)}`}` : find && operands(find);
+  const rest = isContendedView ? `${flag} --limit ${PAGE_SIZE}${find && ` ${shellOperands(find)}`}` : find && shellOperands(find);
   return (
-    <section class="list" aria-label={isWaits ? "Contended locks" : "All locks"}>
+    <section class="list" aria-label={isContendedView ? "Contended locks" : "All locks"}>
       <header>
-        <h2>{isWaits ? "Contended locks, longest wait first" : "All locks, by name"}</h2>
-        <Age at={at} error={error} />
-        <button type="button" class={hasMoved ? "sort" : "sort none"} onClick={sort}>
+        <h2>{isContendedView ? "Contended locks, longest wait first" : "All locks, by name"}</h2>
+        <StaleNotice at={at} error={error} />
+        <button type="button" class={isOutOfOrder ? "sort" : "sort none"} onClick={sort}>
           Re-sort
         </button>
-        {isWaits && (
+        {isContendedView && (
           <label class="scope">
-            <input type="checkbox" checked={isAll} onChange={() => go({ scope: isAll ? "" : "all" })} /> All namespaces
+            <input type="checkbox" checked={isAll} onChange={() => navigate({ scope: isAll ? "" : "all" })} /> All namespaces
           </label>
         )}
       </header>
-      <table {...reading} class={isAll ? "locks all" : "locks"}>
+      <table {...interactionHandlers} class={isAll ? "locks all" : "locks"}>
         <thead>
           <tr>
             <th scope="col">Lock</th>
@@ -142,42 +148,67 @@ export function List({ top }: { top: Poll<Locks> }) {
           </tr>
         </thead>
         <tbody>
-          {rows.map(({ item, isGone }, index) => (
-            <LockRow key={lockId(item)} lock={item} at={at} isGone={isGone} isFirst={!index} root={isGone ? undefined : root(item)} />
+          {rows.map(({ item, isRemoved }, index) => (
+            <LockRow
+              key={lockId(item)}
+              lock={item}
+              at={at}
+              isRemoved={isRemoved}
+              isFirst={!index}
+              root={isRemoved ? undefined : root(item)}
+            />
           ))}
         </tbody>
       </table>
-      {!rows.length && <Empty isAnswered={!!data} isWaits={isWaits} find={find} error={error} />}
-      <Pages pages={pages} next={data?.next_page_token} onTurn={setPages} />
-      <Command verb="ls" rest={rest} isClusterWide={isAll} />
+      {!rows.length && <EmptyList isLoaded={!!data} isContendedView={isContendedView} find={find} error={error} />}
+      <Pagination pages={pages} next={data?.next_page_token} onChange={setPages} />
+      <Command subcommand="ls" rest={rest} isClusterWide={isAll} />
     </section>
   );
 }
 
 /** Leads through pages. Each has a token, which the page before tells. */
-export function Pages({ pages, next, onTurn }: { pages: string[]; next: string | null | undefined; onTurn: (pages: string[]) => void }) {
+export function Pagination({
+  pages,
+  next,
+  onChange,
+}: {
+  pages: string[];
+  next: string | null | undefined;
+  onChange: (pages: string[]) => void;
+}) {
   if (!pages.length && !next) return null;
   return (
     <nav class="pages" aria-label="Pages">
-      <button type="button" disabled={!pages.length} onClick={() => onTurn(pages.slice(0, -1))}>
+      <button type="button" disabled={!pages.length} onClick={() => onChange(pages.slice(0, -1))}>
         Previous
       </button>
       <span>Page {pages.length + 1}</span>
       {/* While a page is asked for, the button keeps the focus. */}
-      <button type="button" disabled={!next && next !== undefined} onClick={() => next && onTurn([...pages, next])}>
+      <button type="button" disabled={!next && next !== undefined} onClick={() => next && onChange([...pages, next])}>
         Next
       </button>
     </nav>
   );
 }
 
-function Empty({ isAnswered, isWaits, find, error }: { isAnswered: boolean; isWaits: boolean; find: string; error?: string | undefined }) {
-  if (!isAnswered) return <NoAnswer error={error} />;
-  const which = find ? " with this prefix" : "";
+function EmptyList({
+  isLoaded,
+  isContendedView,
+  find,
+  error,
+}: {
+  isLoaded: boolean;
+  isContendedView: boolean;
+  find: string;
+  error?: string | undefined;
+}) {
+  if (!isLoaded) return <Placeholder error={error} />;
+  const qualifier = find ? " with this prefix" : "";
   return (
     <p class="empty">
-      {isWaits ? `No contended locks${which}.` : `No locks${which} have holders or waiters.`}
-      {isWaits && <a href={href({ view: "locks" })}>Show all locks</a>}
+      {isContendedView ? `No contended locks${qualifier}.` : `No locks${qualifier} have holders or waiters.`}
+      {isContendedView && <a href={href({ view: "locks" })}>Show all locks</a>}
       {find && (
         <>
           {" "}

@@ -1,39 +1,39 @@
 import { call, type Holder, type Lock, type Locks, type Waiter } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { Events } from "./events.js";
-import { HistoryOf } from "./history.js";
+import { LockHistory } from "./history.js";
 import { HolderCard, useRenewals } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
-import { modeText } from "./list.js";
+import { formatMode } from "./list.js";
 import { Fragment, h, type ComponentChildren } from "./preact.js";
-import { askAgain, usePoll, type Poll } from "./poll.js";
-import { ChainOf } from "./root.js";
+import { refreshAll, usePoll, type Poll } from "./poll.js";
+import { BlockingChain } from "./root.js";
 import { href, route } from "./route.js";
-import { Age, Command, NoAnswer, Span, Text } from "./text.js";
-import { ending, operands, quoted } from "./words.js";
+import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
+import { describeEndReason, shellOperands, shellQuote } from "./words.js";
 
 const POLL_MS = 3_000;
 /** Of a crowd, so many are shown at first. */
-const FEW = 10;
+const COLLAPSED_COUNT = 10;
 
 /** A part that never gets lower, so that what stands below it does not jump up. */
-function Still({ children }: { children: ComponentChildren }) {
-  const part = useRef<HTMLElement>(null);
+function NonShrinkingSection({ children }: { children: ComponentChildren }) {
+  const section = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
-    part.current!.style.minHeight = `${part.current!.offsetHeight}px`;
+    section.current!.style.minHeight = `${section.current!.offsetHeight}px`;
   });
-  return <section ref={part}>{children}</section>;
+  return <section ref={section}>{children}</section>;
 }
 
 /** The first few, and a button for the others. */
-function Few<T>({ of, count, children }: { of: T[]; count: number; children: (item: T) => ComponentChildren }) {
-  const [isAll, setAll] = useState(false);
-  const shown = isAll ? of : of.slice(0, FEW);
+function ExpandableList<T>({ of, count, children }: { of: T[]; count: number; children: (item: T) => ComponentChildren }) {
+  const [isExpanded, setExpanded] = useState(false);
+  const shown = isExpanded ? of : of.slice(0, COLLAPSED_COUNT);
   return (
     <ol>
       {shown.map(children)}
       {count > shown.length && (
-        <li>{isAll ? `and ${count - shown.length} more` : <button onClick={() => setAll(true)}>Show all {count}</button>}</li>
+        <li>{isExpanded ? `and ${count - shown.length} more` : <button onClick={() => setExpanded(true)}>Show all {count}</button>}</li>
       )}
     </ol>
   );
@@ -46,38 +46,38 @@ function Queue({ lock, at }: { lock: Lock; at: number }) {
       <span>
         <Text of={waiter.owner} />
         <small>
-          {modeText(waiter)}
+          {formatMode(waiter)}
           {waiter.converts && " upgrading to exclusive"}
         </small>
       </span>
-      <Span ms={waiter.waited_ms} at={at} />
+      <Duration ms={waiter.waited_ms} at={at} />
     </li>
   );
   return (
     <>
       <h3>{lock.waiter_count ? `Queue (${lock.waiter_count})` : "Queue (empty)"}</h3>
-      <Few of={lock.waiters} count={lock.waiter_count}>
+      <ExpandableList of={lock.waiters} count={lock.waiter_count}>
         {line}
-      </Few>
+      </ExpandableList>
     </>
   );
 }
 
-interface Taken {
+interface ForceReleaseResult {
   from: Holder;
   /** Otherwise the holder had lost the lock before. */
-  isDone: boolean;
+  wasReleased: boolean;
 }
 
 /** What came of it when a lock was taken away. */
-function Outcome({ taken: { from, isDone }, lock, at }: { taken: Taken; lock: Lock; at: number }) {
-  const words = useRef<HTMLParagraphElement>(null);
-  useLayoutEffect(() => words.current!.focus(), []);
+function ForceReleaseOutcome({ result: { from, wasReleased }, lock, at }: { result: ForceReleaseResult; lock: Lock; at: number }) {
+  const paragraph = useRef<HTMLParagraphElement>(null);
+  useLayoutEffect(() => paragraph.current!.focus(), []);
   // Tokens only grow.
   const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(from.token));
   return (
-    <p class="outcome" role="status" tabIndex={-1} ref={words}>
-      {isDone ? "Released from " : "The lock was no longer held by "}
+    <p class="outcome" role="status" tabIndex={-1} ref={paragraph}>
+      {wasReleased ? "Released from " : "The lock was no longer held by "}
       <Text of={from.owner} />.{" "}
       {next ? (
         <>
@@ -85,7 +85,7 @@ function Outcome({ taken: { from, isDone }, lock, at }: { taken: Taken; lock: Lo
         </>
       ) : lock.delay_left_ms ? (
         <>
-          It cannot be acquired for another <Span ms={lock.delay_left_ms} at={at} isLeft /> (lock delay).
+          It cannot be acquired for another <Duration ms={lock.delay_left_ms} at={at} isCountdown /> (lock delay).
         </>
       ) : (
         !lock.holders.length && "It is now free."
@@ -94,32 +94,42 @@ function Outcome({ taken: { from, isDone }, lock, at }: { taken: Taken; lock: Lo
   );
 }
 
-function Take({ lock, holder, onDone, onEnd }: { lock: Lock; holder: Holder; onDone: (isDone: boolean) => void; onEnd: () => void }) {
+function ForceReleaseDialog({
+  lock,
+  holder,
+  onDone,
+  onClose,
+}: {
+  lock: Lock;
+  holder: Holder;
+  onDone: (wasReleased: boolean) => void;
+  onClose: () => void;
+}) {
   const { namespace } = route.value;
   const next = lock.waiters.find((waiter) => !waiter.converts);
   const run = async (credential: string, reason: string) => {
-    const wanted = { namespace, name: lock.name, token: holder.token, reason };
-    onDone((await call<{ released: boolean }>("force-release", wanted, credential)).released);
+    const request = { namespace, name: lock.name, token: holder.token, reason };
+    onDone((await call<{ released: boolean }>("force-release", request, credential)).released);
   };
-  const who = <Text of={holder.owner} />;
+  const ownerName = <Text of={holder.owner} />;
   const command = (reason: string) => (
-    <Command verb="force-release" rest={`--reason ${quoted(reason || "…")} ${operands(lock.name, holder.token)}`} />
+    <Command subcommand="force-release" rest={`--reason ${shellQuote(reason || "…")} ${shellOperands(lock.name, holder.token)}`} />
   );
   return (
     <Dialog
       title={
         <>
-          Force-release <Text of={lock.name} />, held by {who}?
+          Force-release <Text of={lock.name} />, held by {ownerName}?
         </>
       }
       label="Force release"
-      toldTo={who}
+      reasonRecipient={ownerName}
       command={command}
       run={run}
-      onEnd={onEnd}
+      onClose={onClose}
     >
       <ul>
-        <li>{who} loses the lock immediately. The client is not notified until its next request and may keep writing until then.</li>
+        <li>{ownerName} loses the lock immediately. The client is not notified until its next request and may keep writing until then.</li>
         <li>
           {next ? (
             <>
@@ -134,38 +144,40 @@ function Take({ lock, holder, onDone, onEnd }: { lock: Lock; holder: Holder; onD
   );
 }
 
-function Answered({ lock, at, top }: { lock: Lock; at: number; top: Poll<Locks> }) {
-  const [asked, ask] = useState<Holder>();
-  const [taken, setTaken] = useState<Taken>();
+function LockDetails({ lock, at, contended }: { lock: Lock; at: number; contended: Poll<Locks> }) {
+  const [selected, select] = useState<Holder>();
+  const [result, setResult] = useState<ForceReleaseResult>();
   const renewed = useRenewals(lock.holders, at);
   const { last_lost: lost } = lock;
-  const done = (isDone: boolean) => {
-    setTaken({ from: asked!, isDone });
-    askAgain();
+  const done = (wasReleased: boolean) => {
+    setResult({ from: selected!, wasReleased });
+    refreshAll();
   };
   return (
     <>
-      {taken && <Outcome key={taken.from.token} taken={taken} lock={lock} at={at} />}
+      {result && <ForceReleaseOutcome key={result.from.token} result={result} lock={lock} at={at} />}
       {/* What somebody did here may move things. */}
-      <div key={taken && lock.holders[0]?.token}>
-        <Still>
+      <div key={result && lock.holders[0]?.token}>
+        <NonShrinkingSection>
           {lock.delay_left_ms > 0 && (
             <p class="warn">
-              Cannot be acquired for another <Span ms={lock.delay_left_ms} at={at} isLeft /> (lock delay).
+              Cannot be acquired for another <Duration ms={lock.delay_left_ms} at={at} isCountdown /> (lock delay).
             </p>
           )}
           {!lock.holders.length && !lock.delay_left_ms && <p>Not held.</p>}
-          <Few of={lock.holders} count={lock.holder_count}>
-            {(holder) => <HolderCard key={holder.token} holder={holder} at={at} renewed={renewed(holder)} onTake={() => ask(holder)} />}
-          </Few>
-        </Still>
-        <Still>{lock.waiter_count > 0 && <ChainOf start={{ lock, at }} top={top} />}</Still>
-        <Still>
+          <ExpandableList of={lock.holders} count={lock.holder_count}>
+            {(holder) => (
+              <HolderCard key={holder.token} holder={holder} at={at} renewed={renewed(holder)} onForceRelease={() => select(holder)} />
+            )}
+          </ExpandableList>
+        </NonShrinkingSection>
+        <NonShrinkingSection>{lock.waiter_count > 0 && <BlockingChain start={{ lock, at }} contended={contended} />}</NonShrinkingSection>
+        <NonShrinkingSection>
           <Queue lock={lock} at={at} />
-        </Still>
+        </NonShrinkingSection>
         {lost && (
           <p class="dim before">
-            Previous holder: token {lost.token}, {ending(lost.reason)} <Span ms={lost.ago_ms} at={at} /> ago
+            Previous holder: token {lost.token}, {describeEndReason(lost.reason)} <Duration ms={lost.ago_ms} at={at} /> ago
             {lost.note && (
               <q>
                 <Text of={lost.note} />
@@ -174,16 +186,19 @@ function Answered({ lock, at, top }: { lock: Lock; at: number; top: Poll<Locks> 
           </p>
         )}
       </div>
-      {asked && <Take lock={lock} holder={asked} onDone={done} onEnd={() => ask(undefined)} />}
+      {selected && <ForceReleaseDialog lock={lock} holder={selected} onDone={done} onClose={() => select(undefined)} />}
     </>
   );
 }
 
 /** One lock in full. */
-export function LockPanel({ namespace, name, top }: { namespace: string; name: string; top: Poll<Locks> }) {
-  const { data, at, error, again } = usePoll<Lock>("lock", { namespace, name }, POLL_MS);
+export function LockPanel({ namespace, name, contended }: { namespace: string; name: string; contended: Poll<Locks> }) {
+  const { data, at, error, refresh } = usePoll<Lock>("lock", { namespace, name }, POLL_MS);
   // What the list says is shown until the first answer.
-  const [listed] = useState({ lock: top.data?.locks.find((lock) => lock.namespace === namespace && lock.name === name), at: top.at });
+  const [listed] = useState({
+    lock: contended.data?.locks.find((lock) => lock.namespace === namespace && lock.name === name),
+    at: contended.at,
+  });
   const shown = data ? { lock: data, at } : listed;
   const title = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => title.current!.focus({ preventScroll: true }), []);
@@ -197,11 +212,11 @@ export function LockPanel({ namespace, name, top }: { namespace: string; name: s
           ×
         </a>
       </header>
-      <Age at={shown.lock ? shown.at : 0} error={error} />
-      {shown.lock ? <Answered lock={shown.lock} at={shown.at} top={top} /> : <NoAnswer error={error} />}
-      {shown.lock && <HistoryOf namespace={namespace} name={name} />}
-      {shown.lock && <Events namespace={namespace} name={name} onNews={again} />}
-      <Command verb="get" rest={operands(name)} />
+      <StaleNotice at={shown.lock ? shown.at : 0} error={error} />
+      {shown.lock ? <LockDetails lock={shown.lock} at={shown.at} contended={contended} /> : <Placeholder error={error} />}
+      {shown.lock && <LockHistory namespace={namespace} name={name} />}
+      {shown.lock && <Events namespace={namespace} name={name} onEvent={refresh} />}
+      <Command subcommand="get" rest={shellOperands(name)} />
     </aside>
   );
 }

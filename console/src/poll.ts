@@ -1,6 +1,6 @@
-import { call, locked, reader, Refusal } from "./api.js";
+import { call, signInReason, readCredential, ApiError } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
-import { keepNamespace } from "./route.js";
+import { rememberNamespace } from "./route.js";
 
 export interface Poll<T> {
   /** The newest answer to this question, never one to another. */
@@ -8,93 +8,93 @@ export interface Poll<T> {
   /** When `data` was true, by `performance.now()`. */
   at: number;
   /** The question. */
-  of: string;
+  queryKey: string;
   /** Why there is no newer answer. */
   error?: string | undefined;
-  again: () => void;
+  refresh: () => void;
 }
 
-export const SILENT = "node unreachable";
-const NO_RIGHT = "your token has no access to this namespace: choose another one above";
-const PAUSE_MS_MAX = 30_000;
+export const UNREACHABLE_MESSAGE = "node unreachable";
+const ACCESS_DENIED_MESSAGE = "your token has no access to this namespace: choose another one above";
+const BACKOFF_MS_MAX = 30_000;
 /** Between an answer and the next question, if something has happened meanwhile. */
-const SOON_MS = 500;
+const REFRESH_DELAY_MS = 500;
 
 /** Tells all polls to ask at once. */
-const wake = new EventTarget();
-export const askAgain = () => void wake.dispatchEvent(new Event("again"));
-document.addEventListener("visibilitychange", () => document.hidden || askAgain());
-addEventListener("online", askAgain);
+const refreshEvents = new EventTarget();
+export const refreshAll = () => void refreshEvents.dispatchEvent(new Event("refresh"));
+document.addEventListener("visibilitychange", () => document.hidden || refreshAll());
+addEventListener("online", refreshAll);
 
 /** What is known of one question. */
-interface Known<T> {
+interface PollState<T> {
   key: string;
   data?: T;
   at: number;
   error?: string;
 }
 
-function inWords(error: unknown): string {
-  if (!(error instanceof Refusal)) return SILENT;
-  return error.reason === "ACCESS_DENIED" ? NO_RIGHT : error.message;
+function describeError(error: unknown): string {
+  if (!(error instanceof ApiError)) return UNREACHABLE_MESSAGE;
+  return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
 
 /**
  * Asks a node again and again while the page is seen. Without a `body` it asks nothing. What was answered stays until the next answer,
  * however old it gets, but not when the question changes.
  */
-export function usePoll<T>(path: string, body: object | undefined, everyMs: number): Poll<T> {
+export function usePoll<T>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
   const key = body ? JSON.stringify(body) : "";
-  const token = reader.use();
-  const [state, set] = useState<Known<T>>({ key, at: 0 });
-  const again = useRef(() => {});
+  const token = readCredential.use();
+  const [state, setState] = useState<PollState<T>>({ key, at: 0 });
+  const refresh = useRef(() => {});
   useEffect(() => {
     if (!key) return;
-    const ended = new AbortController();
+    const controller = new AbortController();
     let timer = 0;
     let failures = 0;
-    let isAsking = false;
-    let isWanted = false;
-    const isOver = () => ended.signal.aborted || token !== reader.value;
-    const ask = async () => {
+    let isInFlight = false;
+    let isRefreshPending = false;
+    const isObsolete = () => controller.signal.aborted || token !== readCredential.value;
+    const poll = async () => {
       clearTimeout(timer);
-      isWanted = isAsking;
-      if (isAsking || document.hidden || isOver()) return;
-      isAsking = true;
-      const began = performance.now();
-      let pause = everyMs;
+      isRefreshPending = isInFlight;
+      if (isInFlight || document.hidden || isObsolete()) return;
+      isInFlight = true;
+      const startedAt = performance.now();
+      let delayMs = intervalMs;
       try {
-        const asked = JSON.parse(key);
-        const data = await call<T>(path, asked, token, ended.signal);
-        if (isOver()) return;
-        set({ key, data, at: performance.now() });
-        if (asked.namespace) keepNamespace(asked.namespace);
+        const request = JSON.parse(key);
+        const data = await call<T>(path, request, token, controller.signal);
+        if (isObsolete()) return;
+        setState({ key, data, at: performance.now() });
+        if (request.namespace) rememberNamespace(request.namespace);
         // The other polls may have given up for a while, too.
-        if (failures) askAgain();
+        if (failures) refreshAll();
         failures = 0;
         // What costs a node much is asked for less often.
-        pause = Math.max(everyMs, 9 * (performance.now() - began));
+        delayMs = Math.max(intervalMs, 9 * (performance.now() - startedAt));
       } catch (error) {
-        if (isOver()) return;
-        const isLocked = error instanceof Refusal && error.status === 401;
-        if (isLocked) locked.value = error.message;
-        const message = isLocked ? "sign-in required" : inWords(error);
-        set((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
-        pause = Math.min(PAUSE_MS_MAX, everyMs * 2 ** ++failures);
+        if (isObsolete()) return;
+        const needsSignIn = error instanceof ApiError && error.status === 401;
+        if (needsSignIn) signInReason.value = error.message;
+        const message = needsSignIn ? "sign-in required" : describeError(error);
+        setState((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
+        delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
       } finally {
-        isAsking = false;
+        isInFlight = false;
       }
-      timer = setTimeout(ask, isWanted && !failures ? SOON_MS : pause);
+      timer = setTimeout(poll, isRefreshPending && !failures ? REFRESH_DELAY_MS : delayMs);
     };
-    again.current = ask;
-    wake.addEventListener("again", ask);
-    ask();
+    refresh.current = poll;
+    refreshEvents.addEventListener("refresh", poll);
+    poll();
     return () => {
       clearTimeout(timer);
-      ended.abort();
-      wake.removeEventListener("again", ask);
+      controller.abort();
+      refreshEvents.removeEventListener("refresh", poll);
     };
-  }, [path, key, everyMs, token]);
-  const { data, at, error }: Known<T> = state.key === key ? state : { key, at: 0 };
-  return { data, at, of: key, error, again: () => again.current() };
+  }, [path, key, intervalMs, token]);
+  const { data, at, error }: PollState<T> = state.key === key ? state : { key, at: 0 };
+  return { data, at, queryKey: key, error, refresh: () => refresh.current() };
 }

@@ -1,5 +1,5 @@
 import type { Locks } from "./api.js";
-import { lockId, Waits, type Awaited, type Link } from "./chain.js";
+import { lockId, WaitGraph, type LockSnapshot, type Link } from "./chain.js";
 import { Events } from "./events.js";
 import { useMemo } from "./hooks.js";
 import { LockName } from "./list.js";
@@ -7,14 +7,14 @@ import { Fragment, h } from "./preact.js";
 import type { Poll } from "./poll.js";
 import { href, isAllNamespaces, route } from "./route.js";
 import { useChain } from "./search.js";
-import { useSteady } from "./steady.js";
-import { Span, Text } from "./text.js";
-import { counted } from "./words.js";
+import { useStableRows } from "./steady.js";
+import { Duration, Text } from "./text.js";
+import { pluralize } from "./words.js";
 
 /** So many of those who keep others waiting are shown. */
 const ROOTS_MAX = 10;
 
-function Holds({ link: { lock, holder }, isOpen }: { link: Link; isOpen?: boolean }) {
+function HeldLock({ link: { lock, holder }, isOpen }: { link: Link; isOpen?: boolean }) {
   const name = <LockName lock={lock} />;
   return (
     <>
@@ -24,8 +24,8 @@ function Holds({ link: { lock, holder }, isOpen }: { link: Link; isOpen?: boolea
 }
 
 /** From those who wait for a lock to the one that keeps them all waiting. */
-export function ChainOf({ start, top }: { start: Awaited; top: Poll<Locks> }) {
-  const { links, isCircle, isAll } = useChain(start, top);
+export function BlockingChain({ start, contended }: { start: LockSnapshot; contended: Poll<Locks> }) {
+  const { links, isCycle, isComplete } = useChain(start, contended);
   const [first] = start.lock.waiters;
   const count = start.lock.waiter_count;
   return (
@@ -37,69 +37,69 @@ export function ChainOf({ start, top }: { start: Awaited; top: Poll<Locks> }) {
           <small>{count > 1 ? ` and ${count - 1} more are blocked by` : " is blocked by"}</small>
         </li>
         {links.map((link, index) => {
-          const isRoot = index === links.length - 1 && !isCircle;
+          const isRoot = index === links.length - 1 && !isCycle;
           return (
             <li key={lockId(link.lock)} class={isRoot ? "at-root" : ""}>
               {link.holder ? <Text of={link.holder.owner} /> : link.lock.delay_left_ms ? "a lock delay" : "the queue"}
               {isRoot && link.holder && <mark>root blocker</mark>}{" "}
               <small>
-                <Holds link={link} isOpen={!index} />
+                <HeldLock link={link} isOpen={!index} />
                 {isRoot && link.holder && (
                   <>
                     {" for "}
-                    <Span ms={link.holder.held_ms} at={link.at} />
+                    <Duration ms={link.holder.held_ms} at={link.at} />
                   </>
                 )}
-                {!isRoot && (link.isByName ? "; a client with the same owner name is blocked by" : " and is blocked by")}
+                {!isRoot && (link.isMatchedByOwner ? "; a client with the same owner name is blocked by" : " and is blocked by")}
               </small>
             </li>
           );
         })}
       </ol>
-      {isCircle && <p class="bad">Deadlock. Force-release one of these locks to break it.</p>}
-      {isAll === undefined && <p class="dim">Checking the remaining locks…</p>}
-      {isAll === false && <p class="dim">Based on the 20,000 longest waits.</p>}
+      {isCycle && <p class="bad">Deadlock. Force-release one of these locks to break it.</p>}
+      {isComplete === undefined && <p class="dim">Checking the remaining locks…</p>}
+      {isComplete === false && <p class="dim">Based on the 20,000 longest waits.</p>}
     </>
   );
 }
 
 /** The holders whom nobody keeps waiting, and who keep the most others waiting. */
-export function Roots({ top }: { top: Poll<Locks> }) {
-  const shown = route.use();
+export function TopBlockers({ contended }: { contended: Poll<Locks> }) {
+  const current = route.use();
   const roots = useMemo(() => {
-    const pages = [{ locks: top.data?.locks ?? [], at: top.at }];
-    const waits = new Waits(pages);
+    const pages = [{ locks: contended.data?.locks ?? [], at: contended.at }];
+    const waits = new WaitGraph(pages);
     const found = new Map<string, { link: Link; waiting: number }>();
     for (const lock of pages[0]!.locks) {
-      const link = waits.chain({ lock, at: top.at }).links.at(-1)!;
+      const link = waits.chain({ lock, at: contended.at }).links.at(-1)!;
       if (!link.holder) continue;
       const root = found.get(link.holder.token) ?? { link, waiting: 0 };
       root.waiting += lock.waiter_count;
       found.set(link.holder.token, root);
     }
     return [...found.values()].sort((one, other) => other.waiting - one.waiting).slice(0, ROOTS_MAX);
-  }, [top.data]);
-  const { rows, reading } = useSteady(roots, ({ link }) => link.holder!.token, top.of);
+  }, [contended.data]);
+  const { rows, interactionHandlers } = useStableRows(roots, ({ link }) => link.holder!.token, contended.queryKey);
   return (
     <aside class="panel roots" aria-labelledby="roots">
-      <h2 id="roots">{rows.length || !top.data ? "Top blockers" : "Nothing is blocked"}</h2>
-      <ol class="chain" {...reading}>
-        {rows.map(({ item: { link, waiting }, isGone }) => (
-          <li key={link.holder!.token} class={isGone ? "at-root gone" : "at-root"}>
+      <h2 id="roots">{rows.length || !contended.data ? "Top blockers" : "Nothing is blocked"}</h2>
+      <ol class="chain" {...interactionHandlers}>
+        {rows.map(({ item: { link, waiting }, isRemoved }) => (
+          <li key={link.holder!.token} class={isRemoved ? "at-root gone" : "at-root"}>
             <span>
               <Text of={link.holder!.owner} />{" "}
               <small>
-                <Holds link={link} />
+                <HeldLock link={link} />
               </small>
             </span>
-            <small>{counted(waiting, "waiter")}</small>
+            <small>{pluralize(waiting, "waiter")}</small>
           </li>
         ))}
       </ol>
       <p class="dim">
         Open a lock to see its queue and history, or to force-release it. <span class="of-keys">Press ? for keyboard shortcuts.</span>
       </p>
-      {top.data && !isAllNamespaces(shown) && <Events namespace={shown.namespace} prefix={shown.find} />}
+      {contended.data && !isAllNamespaces(current) && <Events namespace={current.namespace} prefix={current.find} />}
     </aside>
   );
 }

@@ -1,4 +1,4 @@
-import { Cell } from "./cell.js";
+import { Store } from "./cell.js";
 
 export type View = "waits" | "locks" | "sessions" | "cluster";
 
@@ -14,46 +14,47 @@ export interface Route {
   lock: string;
 }
 
-const START: Route = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
-const KEYS = Object.keys(START) as (keyof Route)[];
+const DEFAULT_ROUTE: Route = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
+const KEYS = Object.keys(DEFAULT_ROUTE) as (keyof Route)[];
 
-function read(): Route {
-  const said = new URLSearchParams(location.hash.slice(1));
-  return Object.fromEntries(KEYS.map((key) => [key, said.get(key) || START[key]])) as unknown as Route;
+function parseRoute(): Route {
+  const params = new URLSearchParams(location.hash.slice(1));
+  return Object.fromEntries(KEYS.map((key) => [key, params.get(key) || DEFAULT_ROUTE[key]])) as unknown as Route;
 }
 
-const KEPT = "leasehold.namespace";
+const NAMESPACE_STORAGE_KEY = "leasehold.namespace";
 
 /** Remembers for this tab which namespace could be read last: a page that is opened without any address begins there. */
-export const keepNamespace = (name: string) => sessionStorage.setItem(KEPT, name);
+export const rememberNamespace = (name: string) => sessionStorage.setItem(NAMESPACE_STORAGE_KEY, name);
 
-const kept = sessionStorage.getItem(KEPT);
-if (!location.hash && kept && kept !== START.namespace) history.replaceState(null, "", `#${new URLSearchParams({ namespace: kept })}`);
+const savedNamespace = sessionStorage.getItem(NAMESPACE_STORAGE_KEY);
+if (!location.hash && savedNamespace && savedNamespace !== DEFAULT_ROUTE.namespace)
+  history.replaceState(null, "", `#${new URLSearchParams({ namespace: savedNamespace })}`);
 
-export const route = new Cell(read());
+export const route = new Store(parseRoute());
 
 addEventListener("hashchange", () => {
-  route.value = read();
+  route.value = parseRoute();
 });
 
 export function href(change: Partial<Route>): string {
   const next = { ...route.value, ...change };
-  const said = KEYS.filter((key) => next[key] !== START[key]).map((key) => [key, next[key]]);
-  return `#${new URLSearchParams(said)}`;
+  const params = KEYS.filter((key) => next[key] !== DEFAULT_ROUTE[key]).map((key) => [key, next[key]]);
+  return `#${new URLSearchParams(params)}`;
 }
 
 export const isAllNamespaces = ({ view, scope }: Route) => view === "waits" && scope === "all";
 
 /** The fields of a list request that select its namespaces. */
-export const namespacesOf = (shown: Route) => (isAllNamespaces(shown) ? { all_namespaces: true } : { namespace: shown.namespace });
+export const namespacesOf = (current: Route) => (isAllNamespaces(current) ? { all_namespaces: true } : { namespace: current.namespace });
 
-export function go(change: Partial<Route>): void {
+export function navigate(change: Partial<Route>): void {
   location.hash = href(change);
-  route.value = read();
+  route.value = parseRoute();
 }
 
 /** Goes on without a step for the way back: for what is typed letter by letter. */
-export function replace(change: Partial<Route>): void {
+export function replaceRoute(change: Partial<Route>): void {
   history.replaceState(null, "", href(change));
-  route.value = read();
+  route.value = parseRoute();
 }

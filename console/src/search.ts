@@ -1,5 +1,5 @@
-import { call, reader, type Locks } from "./api.js";
-import { lockId, Waits, type Awaited, type Chain } from "./chain.js";
+import { call, readCredential, type Locks } from "./api.js";
+import { lockId, WaitGraph, type LockSnapshot, type Chain } from "./chain.js";
 import { useEffect, useMemo, useRef, useState } from "./hooks.js";
 import type { Poll } from "./poll.js";
 import { namespacesOf, route } from "./route.js";
@@ -7,62 +7,62 @@ import { namespacesOf, route } from "./route.js";
 const PAGE_SIZE = 1_000;
 /** So many pages are looked through for one chain. */
 const PAGES_MAX = 20;
-const PAUSE_MS = 10_000;
+const SEARCH_INTERVAL_MS = 10_000;
 
-interface Found {
-  of: string;
+interface SearchResult {
+  startId: string;
   /** The locks of the chain that the first page may lack. */
   pages: { locks: Locks["locks"]; at: number }[];
-  isAll: boolean;
+  isComplete: boolean;
 }
 
 /**
  * The chain from a lock to its root. Who has just begun to wait is on none of the first pages, so while a lock is open all pages are looked
  * through.
  */
-export function useChain(start: Awaited, top: Poll<Locks>): Chain & { isAll: boolean | undefined } {
+export function useChain(start: LockSnapshot, contended: Poll<Locks>): Chain & { isComplete: boolean | undefined } {
   const namespaces = namespacesOf(route.use());
-  const [found, setFound] = useState<Found>();
+  const [found, setFound] = useState<SearchResult>();
   const latest = useRef(start);
   latest.current = start;
-  const of = lockId(start.lock);
-  const hasMore = !!top.data?.next_page_token;
+  const startId = lockId(start.lock);
+  const hasMore = !!contended.data?.next_page_token;
   useEffect(() => {
     if (!hasMore) return;
-    const ended = new AbortController();
+    const controller = new AbortController();
     let timer = 0;
     const search = async () => {
-      const began = performance.now();
-      const pages: Found["pages"] = [];
+      const startedAt = performance.now();
+      const pages: SearchResult["pages"] = [];
       let token: string | null = "";
       while (token !== null && pages.length < PAGES_MAX) {
-        const wanted = { ...namespaces, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
-        const page: Locks = await call<Locks>("locks", wanted, reader.value, ended.signal);
+        const request = { ...namespaces, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
+        const page: Locks = await call<Locks>("locks", request, readCredential.value, controller.signal);
         pages.push({ locks: page.locks, at: performance.now() });
         token = page.next_page_token || null;
       }
       const { lock, at } = latest.current;
-      const { links } = new Waits([{ locks: [lock], at }, ...pages]).chain(latest.current);
-      if (ended.signal.aborted) return began;
-      setFound({ of, pages: links.slice(1).map(({ lock, at }) => ({ locks: [lock], at })), isAll: token === null });
-      return began;
+      const { links } = new WaitGraph([{ locks: [lock], at }, ...pages]).chain(latest.current);
+      if (controller.signal.aborted) return startedAt;
+      setFound({ startId, pages: links.slice(1).map(({ lock, at }) => ({ locks: [lock], at })), isComplete: token === null });
+      return startedAt;
     };
     const repeat = async () => {
       // The polls tell when a node does not answer.
-      const began = document.hidden ? 0 : await search().catch(() => 0);
-      const pause = Math.max(PAUSE_MS, began && 9 * (performance.now() - began));
-      if (!ended.signal.aborted) timer = setTimeout(repeat, pause);
+      const startedAt = document.hidden ? 0 : await search().catch(() => 0);
+      const delayMs = Math.max(SEARCH_INTERVAL_MS, startedAt && 9 * (performance.now() - startedAt));
+      if (!controller.signal.aborted) timer = setTimeout(repeat, delayMs);
     };
     repeat();
     return () => {
       clearTimeout(timer);
-      ended.abort();
+      controller.abort();
     };
-  }, [namespaces.namespace, of, hasMore]);
-  const deep = hasMore && found?.of === of ? found : undefined;
+  }, [namespaces.namespace, startId, hasMore]);
+  const searched = hasMore && found?.startId === startId ? found : undefined;
   const waits = useMemo(() => {
-    const first = { locks: top.data?.locks ?? [], at: top.at };
-    return new Waits([{ locks: [start.lock], at: start.at }, first, ...(deep?.pages ?? [])]);
-  }, [start.lock, top.data, deep]);
-  return { ...waits.chain(start), isAll: hasMore ? deep?.isAll : true };
+    const first = { locks: contended.data?.locks ?? [], at: contended.at };
+    return new WaitGraph([{ locks: [start.lock], at: start.at }, first, ...(searched?.pages ?? [])]);
+  }, [start.lock, contended.data, searched]);
+  return { ...waits.chain(start), isComplete: hasMore ? searched?.isComplete : true };
 }

@@ -1,17 +1,17 @@
-import { call, locked, type Session } from "./api.js";
+import { call, signInReason, type Session } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { useState } from "./hooks.js";
-import { modeText, PAGE_SIZE, Pages } from "./list.js";
+import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { href, route } from "./route.js";
-import { useSteady } from "./steady.js";
-import { Age, Command, NoAnswer, Span, Text } from "./text.js";
-import { counted } from "./words.js";
+import { useStableRows } from "./steady.js";
+import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
+import { pluralize } from "./words.js";
 
 const POLL_MS = 5_000;
 /** Of the locks of a session, so many are named at first. */
-const NAMED = 3;
+const COLLAPSED_COUNT = 3;
 
 interface Sessions {
   sessions: Session[];
@@ -21,13 +21,13 @@ interface Sessions {
 /** Where access is required, ids are shown only to who may use them. */
 const key = ({ session, grants, owner, metadata }: Session) => session || (grants[0]?.token ?? `${owner}\n${metadata}`);
 
-function SessionRow({ session, at, isGone, onClose }: { session: Session; at: number; isGone: boolean; onClose: () => void }) {
-  const [isAll, setAll] = useState(false);
+function SessionRow({ session, at, isRemoved, onClose }: { session: Session; at: number; isRemoved: boolean; onClose: () => void }) {
+  const [isExpanded, setExpanded] = useState(false);
   const { grants, grant_count, wait_count } = session;
-  const shown = isAll ? grants : grants.slice(0, NAMED);
+  const shown = isExpanded ? grants : grants.slice(0, COLLAPSED_COUNT);
   const more = grant_count - shown.length;
   return (
-    <tr class={isGone ? "gone" : ""}>
+    <tr class={isRemoved ? "gone" : ""}>
       <th scope="row">
         <Text of={session.owner} />
         {session.metadata && (
@@ -40,18 +40,18 @@ function SessionRow({ session, at, isGone, onClose }: { session: Session; at: nu
         {shown.map((grant) => (
           <a key={grant.token} href={href({ lock: grant.name })}>
             <Text of={grant.name} />
-            <small>{modeText(grant)}</small>
+            <small>{formatMode(grant)}</small>
           </a>
         ))}
-        {more > 0 && (isAll ? <small>and {more} more</small> : <button onClick={() => setAll(true)}>and {more} more</button>)}
-        {wait_count > 0 && <small>{counted(wait_count, "queued request")}</small>}
+        {more > 0 && (isExpanded ? <small>and {more} more</small> : <button onClick={() => setExpanded(true)}>and {more} more</button>)}
+        {wait_count > 0 && <small>{pluralize(wait_count, "queued request")}</small>}
       </td>
       <td class="n for">
-        <Span ms={session.open_ms} at={at} />
+        <Duration ms={session.open_ms} at={at} />
       </td>
-      <td class="n for">{isGone ? "ended" : <Span ms={session.left_ms} at={at} isLeft />}</td>
+      <td class="n for">{isRemoved ? "ended" : <Duration ms={session.left_ms} at={at} isCountdown />}</td>
       <td class="n">
-        <button type="button" data-row disabled={isGone} onClick={onClose}>
+        <button type="button" data-row disabled={isRemoved} onClick={onClose}>
           Close…
         </button>
       </td>
@@ -62,35 +62,35 @@ function SessionRow({ session, at, isGone, onClose }: { session: Session; at: nu
 export function SessionsView() {
   const { namespace } = route.use();
   const [pages, setPages] = useState<string[]>([]);
-  const wanted = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
-  const { data, at, of, error, again } = usePoll<Sessions>("sessions", wanted, POLL_MS);
-  const { rows, reading } = useSteady(data?.sessions ?? [], key, of);
-  const [asked, ask] = useState<Session>();
+  const request = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
+  const { data, at, queryKey, error, refresh } = usePoll<Sessions>("sessions", request, POLL_MS);
+  const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
+  const [selected, select] = useState<Session>();
   const [closed, setClosed] = useState<{ owner: string; ended: number }>();
   const close = (session: Session) => {
     // Its id is shown only to who may use it.
-    if (session.session) ask(session);
-    else locked.value = "closing another client's session requires an admin token";
+    if (session.session) select(session);
+    else signInReason.value = "closing another client's session requires an admin token";
   };
   const run = async (credential: string) => {
-    const answer = await call<{ grants_ended: number }>("session/close", { session: asked!.session }, credential);
-    setClosed({ owner: asked!.owner, ended: answer.grants_ended });
-    again();
+    const response = await call<{ grants_ended: number }>("session/close", { session: selected!.session }, credential);
+    setClosed({ owner: selected!.owner, ended: response.grants_ended });
+    refresh();
   };
   return (
     <section class="list" aria-label="Sessions">
       <header>
         <h2>Sessions and their locks</h2>
-        <Age at={at} error={error} />
+        <StaleNotice at={at} error={error} />
       </header>
       <p class="outcome" role="status">
         {closed && (
           <>
-            Closed the session of <Text of={closed.owner} /> and released {counted(closed.ended, "lock")}.
+            Closed the session of <Text of={closed.owner} /> and released {pluralize(closed.ended, "lock")}.
           </>
         )}
       </p>
-      <table class="sessions" {...reading}>
+      <table class="sessions" {...interactionHandlers}>
         <thead>
           <tr>
             <th scope="col">Owner</th>
@@ -105,30 +105,31 @@ export function SessionsView() {
           </tr>
         </thead>
         <tbody>
-          {rows.map(({ item, isGone }) => (
-            <SessionRow key={key(item)} session={item} at={at} isGone={isGone} onClose={() => close(item)} />
+          {rows.map(({ item, isRemoved }) => (
+            <SessionRow key={key(item)} session={item} at={at} isRemoved={isRemoved} onClose={() => close(item)} />
           ))}
         </tbody>
       </table>
-      {!data && <NoAnswer error={error} />}
+      {!data && <Placeholder error={error} />}
       {data && !rows.length && <p class="empty">No open sessions. HTTP and Redis clients hold locks without a session.</p>}
-      <Pages pages={pages} next={data?.next_page_token} onTurn={setPages} />
-      <Command verb="session ls" />
-      {asked && (
+      <Pagination pages={pages} next={data?.next_page_token} onChange={setPages} />
+      <Command subcommand="session ls" />
+      {selected && (
         <Dialog
           title={
             <>
-              Close the session of <Text of={asked.owner} />?
+              Close the session of <Text of={selected.owner} />?
             </>
           }
           label="Close session"
-          command={() => <Command verb="session close" rest={asked.session} />}
+          command={() => <Command subcommand="session close" rest={selected.session} />}
           run={run}
-          onEnd={() => ask(undefined)}
+          onClose={() => select(undefined)}
         >
           <ul>
             <li>
-              This releases {counted(asked.grant_count, "lock")} and cancels {counted(asked.wait_count, "queued request")} immediately.
+              This releases {pluralize(selected.grant_count, "lock")} and cancels {pluralize(selected.wait_count, "queued request")}{" "}
+              immediately.
             </li>
             <li>The client is not notified until its next request and may keep writing until then.</li>
           </ul>

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { Waits } from "../../crates/frontend/src/http/console/chain.js";
+import { WaitGraph } from "../../crates/frontend/src/http/console/chain.js";
 
 const LONG = 60_000;
 
@@ -10,11 +10,11 @@ const waiter = (owner, lease, actor = null, waited_ms = LONG) => ({ owner, lease
 const lock = (name, holders, waiters) => ({ name, holders, waiters, waiter_count: waiters.length });
 
 function chain(...locks) {
-  const { links, isCircle } = new Waits([{ locks, at: 0 }]).chain({ lock: locks[0], at: 0 });
-  return [links.map((link) => `${link.holder?.owner} has ${link.lock.name}${link.isByName ? " ?" : ""}`), isCircle];
+  const { links, isCycle } = new WaitGraph([{ locks, at: 0 }]).chain({ lock: locks[0], at: 0 });
+  return [links.map((link) => `${link.holder?.owner} has ${link.lock.name}${link.isMatchedByOwner ? " ?" : ""}`), isCycle];
 }
 
-test("the root is found by lease and actor", () => {
+test("the root blocker is found by lease and actor", () => {
   const found = chain(
     lock("a", [holder("bob", "1", "x")], [waiter("carol", "9")]),
     lock("b", [holder("dave", "2", "x")], [waiter("other name", "1", "x")]),
@@ -23,28 +23,28 @@ test("the root is found by lease and actor", () => {
   assert.deepEqual(found, [["bob has a", "dave has b", "alice has c"], false]);
 });
 
-test("without a common lease the owner's name links, and that is said", () => {
+test("a link falls back to the owner name and is marked as such", () => {
   const found = chain(lock("a", [holder("bob", "1")], [waiter("carol", "9")]), lock("b", [holder("alice", "3")], [waiter("bob", "7")]));
   assert.deepEqual(found, [["bob has a ?", "alice has b"], false]);
 });
 
-test("another actor of the same owner is another party", () => {
+test("different actors of the same owner are not linked", () => {
   const found = chain(lock("a", [holder("bob", "1", "x")], []), lock("b", [holder("alice", "3")], [waiter("bob", "1", "y")]));
   assert.deepEqual(found, [["bob has a"], false]);
 });
 
-test("two that wait for each other are a circle, if both have for long", () => {
+test("a cycle is reported only if both waits are old enough", () => {
   const one = (waited_ms) => lock("a", [holder("bob", "1")], [waiter("alice", "2", null, waited_ms)]);
   const two = lock("b", [holder("alice", "2")], [waiter("bob", "1")]);
   assert.deepEqual(chain(one(LONG), two), [["bob has a", "alice has b"], true]);
   assert.deepEqual(chain(one(500), two), [["bob has a", "alice has b"], false]);
 });
 
-test("workers with one name do not wait for themselves", () => {
+test("workers with the same owner name do not form a cycle", () => {
   assert.deepEqual(chain(lock("a", [holder("worker", "1")], [waiter("worker", "2")])), [["worker has a"], false]);
 });
 
-test("the holder among many is the one that waits", () => {
+test("the chain follows the shared holder that is itself waiting", () => {
   const found = chain(
     lock("a", [holder("reader-1", "1"), holder("reader-2", "2")], []),
     lock("b", [holder("alice", "3")], [waiter("reader-2", "2")]),

@@ -12,19 +12,19 @@ import { createServer, request as send } from "node:http";
 const PASSWORD = "night";
 /** How the namespaces begin that a token is for. */
 const TOKENS = { [PASSWORD]: "", billing: "billing" };
-const PAGE = new URL("../../crates/frontend/src/http/console/", import.meta.url);
+const CONSOLE_DIRECTORY = new URL("../../crates/frontend/src/http/console/", import.meta.url);
 const TYPES = {
   html: "text/html; charset=utf-8",
   css: "text/css; charset=utf-8",
   js: "text/javascript; charset=utf-8",
   svg: "image/svg+xml",
 };
-const POLICY = [
+const CONTENT_SECURITY_POLICY = [
   "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'",
   "frame-ancestors 'none'; require-trusted-types-for 'script'",
 ].join("; ");
 
-class Refused extends Error {
+class ApiError extends Error {
   constructor(status, reason, message) {
     super(message);
     Object.assign(this, { status, reason });
@@ -35,16 +35,16 @@ let tokens = 1_871_234_567_890_123_456n;
 let revision = 100;
 const holds = new Map();
 const locks = new Map();
-const followers = new Set();
-const state = { trouble: null, required: false, nodes: 3, silent: [] };
+const subscribers = new Set();
+const state = { trouble: null, required: false, nodes: 3, unreachable: [] };
 
 const lockOf = (namespace, name) => {
   const key = `${namespace}\0${name}`;
-  if (!locks.has(key)) locks.set(key, { namespace, name, holders: [], waiters: [], lost: null, delayed: 0 });
+  if (!locks.has(key)) locks.set(key, { namespace, name, holders: [], waiters: [], lost: null, delayedUntil: 0 });
   return locks.get(key);
 };
 
-function tell(type, lock, hold, more = {}) {
+function emit(type, lock, hold, extra = {}) {
   const token = hold.tokens.get(lock) ?? null;
   const event = {
     type,
@@ -57,15 +57,16 @@ function tell(type, lock, hold, more = {}) {
     owner: hold.owner,
     reason: null,
     note: null,
-    ...more,
+    ...extra,
   };
-  for (const follower of followers) follower(event);
+  for (const subscriber of subscribers) subscriber(event);
 }
 
 /** Gives a hold its locks if all of them are free, and it is the first in line at each. */
-function grant(hold) {
+function tryGrant(hold) {
   const isFirst = (lock) => lock.waiters.length === 0 || lock.waiters[0] === hold;
-  const isFree = (lock) => lock.delayed < Date.now() && lock.holders.every((other) => hold.mode === "shared" && other.mode === "shared");
+  const isFree = (lock) =>
+    lock.delayedUntil < Date.now() && lock.holders.every((other) => hold.mode === "shared" && other.mode === "shared");
   if (!hold.locks.every((lock) => isFree(lock) && isFirst(lock))) return false;
   hold.since = Date.now();
   hold.state = "held";
@@ -73,7 +74,7 @@ function grant(hold) {
     lock.waiters = lock.waiters.filter((other) => other !== hold);
     lock.holders.push(hold);
     hold.tokens.set(lock, `${++tokens}`);
-    tell("granted", lock, hold);
+    emit("granted", lock, hold);
   }
   return true;
 }
@@ -86,33 +87,33 @@ function end(hold, reason, note = "") {
     lock.holders = lock.holders.filter((other) => other !== hold);
     lock.waiters = lock.waiters.filter((other) => other !== hold);
     if (!wasHeld) {
-      tell("wait_ended", lock, hold, { reason });
+      emit("wait_ended", lock, hold, { reason });
       continue;
     }
     lock.lost = { token: hold.tokens.get(lock), reason, note, at: Date.now() };
-    if (reason !== "released" && hold.delay) lock.delayed = Date.now() + hold.delay;
-    tell({ released: "released", expired: "expired", forced: "force_released" }[reason] ?? "lost", lock, hold, {
+    if (reason !== "released" && hold.delay) lock.delayedUntil = Date.now() + hold.delay;
+    emit({ released: "released", expired: "expired", forced: "force_released" }[reason] ?? "lost", lock, hold, {
       reason,
       note: note || null,
     });
   }
-  for (const lock of hold.locks) while (lock.waiters[0] && grant(lock.waiters[0]));
+  for (const lock of hold.locks) while (lock.waiters[0] && tryGrant(lock.waiters[0]));
 }
 
 setInterval(() => {
   for (const hold of holds.values()) {
-    if (hold.renews) hold.until = Math.max(hold.until, Date.now() + hold.ttl - (Date.now() % hold.renews));
+    if (hold.renewalIntervalMs) hold.until = Math.max(hold.until, Date.now() + hold.ttl - (Date.now() % hold.renewalIntervalMs));
     if (hold.until < Date.now()) end(hold, "expired");
   }
 }, 250);
 
 /** As /v1/hold. `ago` says since when, for the scenes. */
-function hold(wanted, ago = 0) {
-  const { id, namespace = "default", ttl_ms = 30_000, wait_ms, owner = "127.0.0.1", metadata = "", actor = "", client = "" } = wanted;
-  let known = holds.get(id);
-  if (!known) {
-    const names = (wanted.locks ?? [wanted.lock]).map((lock) => (typeof lock === "string" ? { name: lock } : lock));
-    known = {
+function hold(request, ago = 0) {
+  const { id, namespace = "default", ttl_ms = 30_000, wait_ms, owner = "127.0.0.1", metadata = "", actor = "", client = "" } = request;
+  let record = holds.get(id);
+  if (!record) {
+    const names = (request.locks ?? [request.lock]).map((lock) => (typeof lock === "string" ? { name: lock } : lock));
+    record = {
       id,
       session: randomUUID().replaceAll("-", ""),
       namespace,
@@ -122,30 +123,30 @@ function hold(wanted, ago = 0) {
       ttl: ttl_ms,
       since: Date.now(),
       opened: Date.now() - ago,
-      delay: wanted.lock_delay_ms ?? 0,
+      delay: request.lock_delay_ms ?? 0,
       mode: names[0].mode ?? "exclusive",
       value: "",
       tokens: new Map(),
     };
-    known.locks = names.map(({ name }) => lockOf(namespace, name));
-    if (!grant(known)) {
+    record.locks = names.map(({ name }) => lockOf(namespace, name));
+    if (!tryGrant(record)) {
       if (wait_ms === undefined) return { state: "refused", reason: "held" };
-      known.state = "waiting";
-      for (const lock of known.locks) {
-        lock.waiters.push(known);
-        tell("queued", lock, known);
+      record.state = "waiting";
+      for (const lock of record.locks) {
+        lock.waiters.push(record);
+        emit("queued", lock, record);
       }
     }
-    known.since -= ago;
-    holds.set(id, known);
+    record.since -= ago;
+    holds.set(id, record);
   }
-  known.until = Date.now() + ttl_ms;
-  if (known.state === "ended") return { state: "lost", reason: known.reason, note: known.note };
-  if (known.state === "waiting") return { state: "waiting", ttl_ms, ahead: known.locks[0].waiters.indexOf(known) };
+  record.until = Date.now() + ttl_ms;
+  if (record.state === "ended") return { state: "lost", reason: record.reason, note: record.note };
+  if (record.state === "waiting") return { state: "waiting", ttl_ms, ahead: record.locks[0].waiters.indexOf(record) };
   return {
     state: "held",
     ttl_ms,
-    locks: known.locks.map((lock) => ({ name: lock.name, mode: known.mode, token: known.tokens.get(lock) })),
+    locks: record.locks.map((lock) => ({ name: lock.name, mode: record.mode, token: record.tokens.get(lock) })),
   };
 }
 
@@ -170,19 +171,19 @@ function lockJson(lock) {
       .slice(0, 1_000)
       .map((hold, at) => ({ ...common(hold), position: at + 1, waited_ms: now - hold.since, converts: null })),
     waiter_count: lock.waiters.length,
-    delay_left_ms: Math.max(0, lock.delayed - now),
+    delay_left_ms: Math.max(0, lock.delayedUntil - now),
     last_lost: lock.lost && { token: lock.lost.token, reason: lock.lost.reason, note: lock.lost.note, ago_ms: now - lock.lost.at },
     revision,
   };
 }
 
-function page(items, { page_size = 100, page_token = "" }) {
+function paginate(items, { page_size = 100, page_token = "" }) {
   const from = Number(page_token || 0);
   return [items.slice(from, from + page_size), from + page_size < items.length ? `${from + page_size}` : null];
 }
 
-const CALLS = {
-  hold: (wanted) => hold(wanted),
+const HANDLERS = {
+  hold: (request) => hold(request),
   release({ id }) {
     if (holds.has(id)) end(holds.get(id), "released");
     return { released: true };
@@ -194,7 +195,7 @@ const CALLS = {
     );
     if (longest_wait_first) found = found.filter((lock) => lock.waiters.length).sort((a, b) => a.waiters[0].since - b.waiters[0].since);
     else found.sort((a, b) => (a.name < b.name ? -1 : 1));
-    const [shown, next_page_token] = page(found, paging);
+    const [shown, next_page_token] = paginate(found, paging);
     return { locks: shown.map(lockJson), next_page_token };
   },
   lock: ({ namespace = "default", name }) => lockJson(lockOf(namespace, name)),
@@ -205,11 +206,16 @@ const CALLS = {
       return { token: tokens.get(lock), owner, mode, ...times, reason, note };
     };
     const entries = [...holds.values()].filter((hold) => hold.tokens.has(lock)).map(entry);
-    return { entries: entries.reverse().slice(0, limit), since_unix_ms: now - 60 * MIN, now_unix_ms: now, truncated: entries.length > limit };
+    return {
+      entries: entries.reverse().slice(0, limit),
+      since_unix_ms: now - 60 * MINUTE_MS,
+      now_unix_ms: now,
+      truncated: entries.length > limit,
+    };
   },
   sessions({ namespace = "default", ...paging }) {
     const open = [...holds.values()].filter((hold) => hold.namespace === namespace && hold.state !== "ended");
-    const [shown, next_page_token] = page(open, paging);
+    const [shown, next_page_token] = paginate(open, paging);
     const json = (hold) => {
       const grants =
         hold.state === "held" ? hold.locks.map((lock) => ({ name: lock.name, mode: hold.mode, token: hold.tokens.get(lock) })) : [];
@@ -233,7 +239,7 @@ const CALLS = {
     const ids = Array.from({ length: state.nodes }, (_, at) => at + 1);
     const leader = state.trouble ? null : Math.min(2, state.nodes);
     const node = (id) => {
-      const up = !state.silent.includes(id);
+      const up = !state.unreachable.includes(id);
       return {
         id,
         address: `10.0.0.${id}:7400`,
@@ -251,7 +257,7 @@ const CALLS = {
         secrets: null,
       };
     };
-    const left = Math.max(0, Math.floor((state.nodes - 1) / 2) - state.silent.length);
+    const left = Math.max(0, Math.floor((state.nodes - 1) / 2) - state.unreachable.length);
     return {
       leader,
       term: 7,
@@ -277,87 +283,93 @@ const CALLS = {
   },
 };
 
-function stream({ namespace = "default", name, prefix = "" }, answer) {
-  answer.writeHead(200, { "content-type": "text/event-stream" });
+function streamEvents({ namespace = "default", name, prefix = "" }, response) {
+  response.writeHead(200, { "content-type": "text/event-stream" });
   const send = (event) => {
     if (event.namespace === namespace && (name ? event.name === name : event.name.startsWith(prefix)))
-      answer.write(`id: ${event.revision}\ndata: ${JSON.stringify(event)}\n\n`);
+      response.write(`id: ${event.revision}\ndata: ${JSON.stringify(event)}\n\n`);
   };
-  answer.write(`data: {"type":"started","revision":"${revision}"}\n\n`);
-  followers.add(send);
-  answer.on("close", () => followers.delete(send));
+  response.write(`data: {"type":"started","revision":"${revision}"}\n\n`);
+  subscribers.add(send);
+  response.on("close", () => subscribers.delete(send));
 }
 
 /** Returns the prefix of the namespaces that the client may read. */
-function check(call, bearer, { namespace = "default", all_namespaces }) {
-  const isAct = call === "force-release" || call === "session/close";
-  const begin = TOKENS[bearer?.replace("Bearer ", "")];
-  if (bearer && begin === undefined) throw new Refused(401, "TOKEN_UNKNOWN", "the cluster does not know this token");
-  if (isAct && !bearer) throw new Refused(401, "TOKEN_NEEDED", "this needs the token of an admin, or the password of the console");
+function authorize(call, bearer, { namespace = "default", all_namespaces }) {
+  const isAdminCall = call === "force-release" || call === "session/close";
+  const prefix = TOKENS[bearer?.replace("Bearer ", "")];
+  if (bearer && prefix === undefined) throw new ApiError(401, "TOKEN_UNKNOWN", "the cluster does not know this token");
+  if (isAdminCall && !bearer) throw new ApiError(401, "TOKEN_NEEDED", "this needs the token of an admin, or the password of the console");
   if (state.required && !bearer)
-    throw new Refused(401, "TOKEN_NEEDED", "this cluster takes calls with a token only: ask its operator for one");
-  if (bearer && call !== "cluster" && !all_namespaces && !namespace.startsWith(begin))
-    throw new Refused(403, "ACCESS_DENIED", `billing does not have the role read in namespace ${namespace}: ask for another token`);
-  if (state.trouble && call !== "cluster") throw new Refused(503, "NO_LEADER", state.trouble);
-  return begin ?? "";
+    throw new ApiError(401, "TOKEN_NEEDED", "this cluster takes calls with a token only: ask its operator for one");
+  if (bearer && call !== "cluster" && !all_namespaces && !namespace.startsWith(prefix))
+    throw new ApiError(403, "ACCESS_DENIED", `billing does not have the role read in namespace ${namespace}: ask for another token`);
+  if (state.trouble && call !== "cluster") throw new ApiError(503, "NO_LEADER", state.trouble);
+  return prefix ?? "";
 }
 
-function forward(request, answer) {
+function forward(request, response) {
   const [host, port] = node.split(":");
   const { method, url: path, headers } = request;
-  const sent = send({ host, port, method, path, headers }, (told) => told.pipe(answer.writeHead(told.statusCode, told.headers)));
-  sent.on("error", () => answer.destroy());
-  answer.on("close", () => sent.destroy());
+  const sent = send({ host, port, method, path, headers }, (upstream) =>
+    upstream.pipe(response.writeHead(upstream.statusCode, upstream.headers)),
+  );
+  sent.on("error", () => response.destroy());
+  response.on("close", () => sent.destroy());
   request.pipe(sent);
 }
 
-async function serve(request, answer) {
+async function serve(request, response) {
   const path = new URL(request.url, "http://localhost").pathname;
   if (!path.startsWith("/v1/")) {
     const file = path === "/" ? "index.html" : path.replace("/console/", "");
-    const headers = { "content-type": TYPES[file.split(".").pop()], "content-security-policy": POLICY, "cache-control": "no-cache" };
-    return answer.writeHead(200, headers).end(readFileSync(new URL(file, PAGE)));
+    const headers = {
+      "content-type": TYPES[file.split(".").pop()],
+      "content-security-policy": CONTENT_SECURITY_POLICY,
+      "cache-control": "no-cache",
+    };
+    return response.writeHead(200, headers).end(readFileSync(new URL(file, CONSOLE_DIRECTORY)));
   }
-  if (node) return forward(request, answer);
+  if (node) return forward(request, response);
   let text = "";
   for await (const part of request.setEncoding("utf8")) text += part;
   const [call, body] = [path.slice(4), JSON.parse(text)];
-  const readable = check(call, request.headers.authorization, body);
-  if (call === "events") return stream(body, answer);
-  return answer.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(CALLS[call](body, readable)));
+  const readable = authorize(call, request.headers.authorization, body);
+  if (call === "events") return streamEvents(body, response);
+  return response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(HANDLERS[call](body, readable)));
 }
 
-const MIN = 60_000;
-let made = 0;
+const MINUTE_MS = 60_000;
+let lastHoldId = 0;
 /** A hold of a scene, which is renewed as long as the process runs. */
-function some(owner, names, ago, more = {}) {
-  const id = `${++made}`;
-  hold({ id, owner, locks: names.map((name) => (typeof name === "string" ? { name } : name)), ttl_ms: 30_000, wait_ms: 0, ...more }, ago);
-  Object.assign(holds.get(id), { renews: 10_000, value: more.value ?? "" });
+function addHold(owner, names, ago, extra = {}) {
+  const id = `${++lastHoldId}`;
+  hold({ id, owner, locks: names.map((name) => (typeof name === "string" ? { name } : name)), ttl_ms: 30_000, wait_ms: 0, ...extra }, ago);
+  Object.assign(holds.get(id), { renewalIntervalMs: 10_000, value: extra.value ?? "" });
 }
 
 function night() {
-  some("alice@db-1:4121", ["invoices"], 34 * MIN, { metadata: "nightly export" });
-  some("bob@web-2:977", ["payments"], 12 * MIN, { metadata: "pid 977", value: "10.0.3.7:8080" });
-  some("bob@web-2:977", ["invoices"], 11 * MIN);
+  addHold("alice@db-1:4121", ["invoices"], 34 * MINUTE_MS, { metadata: "nightly export" });
+  addHold("bob@web-2:977", ["payments"], 12 * MINUTE_MS, { metadata: "pid 977", value: "10.0.3.7:8080" });
+  addHold("bob@web-2:977", ["invoices"], 11 * MINUTE_MS);
   for (const [name, ago] of [
     ["carol@web-1:3120", 5.2],
     ["dave@web-3:88", 4.9],
     ["erin@batch-7:12", 3.1],
   ])
-    some(name, ["payments"], ago * MIN);
-  some("scheduler-0", ["reports/daily"], 2 * MIN);
-  some("scheduler-1", ["reports/daily"], 1.4 * MIN);
-  some("reader-1", [{ name: "catalogue", mode: "shared" }], 3 * MIN, { mode: "shared" });
-  some("reader-2", [{ name: "catalogue", mode: "shared" }], 2 * MIN);
-  some("writer", ["catalogue"], 0.5 * MIN);
-  some("frank@backup", ["backup"], MIN, { lock_delay_ms: 55_000 });
-  end(holds.get(`${made}`), "forced", "host-3 burnt down");
-  some("grace@backup-2", ["backup"], 0.1 * MIN);
-  for (let at = 0; at < 140; at++) some(`worker-${at % 12}`, [`jobs/${String(at).padStart(4, "0")}`], at * 17_000);
+    addHold(name, ["payments"], ago * MINUTE_MS);
+  addHold("scheduler-0", ["reports/daily"], 2 * MINUTE_MS);
+  addHold("scheduler-1", ["reports/daily"], 1.4 * MINUTE_MS);
+  addHold("reader-1", [{ name: "catalogue", mode: "shared" }], 3 * MINUTE_MS, { mode: "shared" });
+  addHold("reader-2", [{ name: "catalogue", mode: "shared" }], 2 * MINUTE_MS);
+  addHold("writer", ["catalogue"], 0.5 * MINUTE_MS);
+  addHold("frank@backup", ["backup"], MINUTE_MS, { lock_delay_ms: 55_000 });
+  end(holds.get(`${lastHoldId}`), "forced", "host-3 burnt down");
+  addHold("grace@backup-2", ["backup"], 0.1 * MINUTE_MS);
+  for (let at = 0; at < 140; at++) addHold(`worker-${at % 12}`, [`jobs/${String(at).padStart(4, "0")}`], at * 17_000);
 }
 
-const SCENES = {
+const SCENARIOS = {
   night,
   hostile() {
     const names = [
@@ -373,41 +385,49 @@ const SCENES = {
     ];
     names.forEach((name, at) => {
       const value = "v".repeat(900);
-      some(names[(at + 1) % names.length].slice(0, 256), [name], (at + 2) * MIN, { metadata: name, value });
-      some(`${name.slice(0, 200)} waits`, [name], (at + 1) * MIN);
+      addHold(names[(at + 1) % names.length].slice(0, 256), [name], (at + 2) * MINUTE_MS, { metadata: name, value });
+      addHold(`${name.slice(0, 200)} waits`, [name], (at + 1) * MINUTE_MS);
     });
   },
   many() {
     night();
     for (let at = 0; at < 10_000; at++) {
-      some(`holder-${at}`, [`busy/${at}`], at * 10 + 1_000);
-      some(`waiter-${at}`, [`busy/${at}`], at * 10);
+      addHold(`holder-${at}`, [`busy/${at}`], at * 10 + 1_000);
+      addHold(`waiter-${at}`, [`busy/${at}`], at * 10);
     }
-    for (let at = 0; at < 300_000; at++) some(`quiet-${at % 50}`, [`quiet/${at}`], at);
+    for (let at = 0; at < 300_000; at++) addHold(`quiet-${at % 50}`, [`quiet/${at}`], at);
   },
   leaderless() {
     night();
-    setTimeout(() => Object.assign(state, { trouble: "no majority: 1 of 3 nodes is reachable (unreachable: 1, 3). Run `leasehold cluster status` against every other node before you change anything", silent: [1, 3] }), 8_000);
+    setTimeout(
+      () =>
+        Object.assign(state, {
+          trouble:
+            "no majority: 1 of 3 nodes is reachable (unreachable: 1, 3). Run `leasehold cluster status` against every other node before you change anything",
+          unreachable: [1, 3],
+        }),
+      8_000,
+    );
   },
   degraded() {
     night();
-    state.silent = [3];
+    state.unreachable = [3];
   },
   locked() {
     night();
-    some("clerk@bill-1:12", ["invoices"], 3 * MIN, { namespace: "billing-eu" });
-    some("clerk@bill-2:15", ["invoices"], MIN, { namespace: "billing-eu" });
+    addHold("clerk@bill-1:12", ["invoices"], 3 * MINUTE_MS, { namespace: "billing-eu" });
+    addHold("clerk@bill-2:15", ["invoices"], MINUTE_MS, { namespace: "billing-eu" });
     state.required = true;
   },
 };
 
-const [port, scene] = process.argv.slice(2);
-const node = scene?.includes(":") ? scene : undefined;
-if (scene && !node) SCENES[scene]();
-const server = createServer((request, answer) => {
-  serve(request, answer).catch((error) => {
+const [port, scenario] = process.argv.slice(2);
+const node = scenario?.includes(":") ? scenario : undefined;
+if (scenario && !node) SCENARIOS[scenario]();
+const server = createServer((request, response) => {
+  serve(request, response).catch((error) => {
     const { status = 400, reason = "INVALID_FIELD", message } = error;
-    answer.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify({ reason, message }));
+    response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify({ reason, message }));
   });
 });
 server.listen(Number(port), "127.0.0.1", () => console.log(`http://127.0.0.1:${server.address().port}/`));

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 
-function chromium() {
+function findChromium() {
   try {
     return process.env.LEASEHOLD_CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
   } catch {
@@ -17,12 +17,12 @@ function chromium() {
   }
 }
 
-const program = chromium();
+const program = findChromium();
 /** The page has drawn what it knows. */
-const DRAWN = "new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))";
-const NO_RIGHT = "our token has no access to this namespace: choose another one above";
+const RENDERED = "new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))";
+const ACCESS_DENIED_MESSAGE = "our token has no access to this namespace: choose another one above";
 
-describe("the page", { skip: program ? false : "there is no chromium" }, () => {
+describe("the page", { skip: program ? false : "Chromium is not installed" }, () => {
   const profile = mkdtempSync(join(tmpdir(), "leasehold-console-"));
   let node, address, browser;
 
@@ -43,54 +43,54 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
   /** A new tab of somebody with this token. */
   async function open(token, hash = "") {
     const page = await browser.open(address + hash);
-    await give(page, token);
+    await signIn(page, token);
     return page;
   }
 
-  async function give(page, token) {
+  async function signIn(page, token) {
     await page.until(".gate", "Access token required");
     await page.evaluate(`document.querySelector(".gate input").focus()`);
     await page.type(token);
     await page.press("Enter");
   }
 
-  async function write(page, selector, text) {
+  async function fillAndSubmit(page, selector, text) {
     await page.evaluate(`document.querySelector(${JSON.stringify(selector)}).select()`);
     await page.type(text);
     await page.press("Enter");
   }
 
   /** Nothing can be opened or taken away, and nothing is said to happen. */
-  async function showsNoLock(page) {
+  async function assertNoLockShown(page) {
     assert.equal(await page.evaluate(`document.querySelectorAll("[data-row], [data-take], .chain li, .events").length`), 0);
   }
 
-  test("a namespace that cannot be read shows nothing of the one before", async () => {
+  test("switching to a forbidden namespace clears the previous data", async () => {
     const page = await open("billing");
-    await page.until(".list .empty", NO_RIGHT);
-    await showsNoLock(page);
-    await write(page, ".namespace input", "billing-eu");
+    await page.until(".list .empty", ACCESS_DENIED_MESSAGE);
+    await assertNoLockShown(page);
+    await fillAndSubmit(page, ".namespace input", "billing-eu");
     await page.until(".locks tbody", "invoices", "clerk@bill-1:12");
     await page.evaluate(`document.querySelector("[data-row]").click()`);
     await page.until(".holder", "clerk@bill-1:12", "Force release");
-    await write(page, ".namespace input", "stock");
+    await fillAndSubmit(page, ".namespace input", "stock");
     await page.until(".list .command", "--namespace stock");
-    await showsNoLock(page);
-    await page.until(".list .empty", NO_RIGHT);
+    await assertNoLockShown(page);
+    await page.until(".list .empty", ACCESS_DENIED_MESSAGE);
     // Somebody may also come by an address.
     await page.evaluate(`location.hash = "#namespace=billing-eu&lock=invoices"`);
     await page.until(".holder", "clerk@bill-1:12");
     await page.evaluate(`location.hash = "#namespace=stock&lock=invoices"`);
-    await page.until(".panel .empty", NO_RIGHT);
-    await showsNoLock(page);
+    await page.until(".panel .empty", ACCESS_DENIED_MESSAGE);
+    await assertNoLockShown(page);
   });
 
-  test("a tab begins in the namespace that could be read last", async () => {
+  test("a reload opens the last readable namespace", async () => {
     const page = await open("billing");
-    await write(page, ".namespace input", "billing-eu");
+    await fillAndSubmit(page, ".namespace input", "billing-eu");
     await page.until(".locks tbody", "invoices");
-    await write(page, ".namespace input", "default");
-    await page.until(".list .empty", NO_RIGHT);
+    await fillAndSubmit(page, ".namespace input", "default");
+    await page.until(".list .empty", ACCESS_DENIED_MESSAGE);
     await page.evaluate(`location.reload()`);
     await page.until(".locks tbody", "invoices");
     assert.equal(await page.evaluate(`document.querySelector(".namespace input").value`), "billing-eu");
@@ -109,7 +109,7 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
     assert.doesNotMatch(await page.text(".list .command"), /--namespace/);
   });
 
-  test("a late answer changes nothing", async () => {
+  test("a late response for a previous namespace is ignored", async () => {
     const page = await open("night");
     await page.until(".locks tbody", "payments");
     // Requests for this namespace cannot be ended, and are answered when the test says so.
@@ -124,22 +124,22 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
         return answer;
       };
     }`);
-    await write(page, ".namespace input", "billing-eu");
+    await fillAndSubmit(page, ".namespace input", "billing-eu");
     await page.until(".list .empty", "Loading");
-    await showsNoLock(page);
-    await write(page, ".namespace input", "default");
+    await assertNoLockShown(page);
+    await fillAndSubmit(page, ".namespace input", "default");
     await page.until(".locks tbody", "payments");
     const shown = await page.evaluate(`{
       answer();
       Promise.all(answers.map(async (answer) => (await answer).clone().text()))
-        .then(() => ${DRAWN})
+        .then(() => ${RENDERED})
         .then(() => document.querySelector("main").innerText);
     }`);
     assert.match(shown, /payments/);
     assert.doesNotMatch(shown, /clerk/);
   });
 
-  test("a search without an answer shows nothing of the one before", async () => {
+  test("a failed search clears the previous results", async () => {
     const page = await open("night", "#view=locks");
     await page.until(".locks tbody", "backup");
     await page.cutOff(true);
@@ -150,7 +150,7 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
     assert.equal(await page.text(".locks tbody"), "");
   });
 
-  test("another token shows nothing that the one before let see", async () => {
+  test("switching tokens clears the data loaded with the previous token", async () => {
     const page = await open("night");
     await page.until(".locks tbody", "payments");
     await page.evaluate(`{
@@ -160,12 +160,12 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
         asked.headers.authorization === "Bearer night" ? Response.json(refusal, { status: 401 }) : send(url, asked);
     }`);
     await page.until(".gate", "was revoked");
-    await give(page, "billing");
-    await page.until(".list .empty", NO_RIGHT);
-    await showsNoLock(page);
+    await signIn(page, "billing");
+    await page.until(".list .empty", ACCESS_DENIED_MESSAGE);
+    await assertNoLockShown(page);
   });
 
-  test("what is typed into the field for the namespace stays there", async () => {
+  test("input in the namespace field survives a re-render", async () => {
     const page = await open("night");
     await page.until(".locks tbody", "payments");
     await page.evaluate(`document.querySelector(".namespace input").select()`);
@@ -178,7 +178,7 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
         if (url === "v1/cluster") answer.then((answer) => answer.clone().text()).then(resolve);
         return answer;
       };
-    }).then(() => ${DRAWN})`);
+    }).then(() => ${RENDERED})`);
     assert.equal(await page.evaluate(`document.querySelector(".namespace input").value`), "bill");
   });
 });

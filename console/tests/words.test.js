@@ -1,24 +1,24 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { operands, plain, quoted, span } from "../../crates/frontend/src/http/console/words.js";
+import { shellOperands, escapeInvisible, shellQuote, formatDuration } from "../../crates/frontend/src/http/console/words.js";
 
-test("what hides in a text is written out", () => {
-  assert.equal(plain("a\u202Eb\u0000\n"), "a\\u{202e}b\\u{0}\\u{a}");
-  assert.equal(plain(" a b "), "\\u{20}a b\\u{20}");
-  assert.equal(plain("ملفات نسخ 🏳️‍🌈 ü"), "ملفات نسخ 🏳️‍🌈 ü");
-  assert.equal(plain("a\u200Db"), "a\\u{200d}b");
+test("invisible characters are escaped", () => {
+  assert.equal(escapeInvisible("a\u202Eb\u0000\n"), "a\\u{202e}b\\u{0}\\u{a}");
+  assert.equal(escapeInvisible(" a b "), "\\u{20}a b\\u{20}");
+  assert.equal(escapeInvisible("ملفات نسخ 🏳️‍🌈 ü"), "ملفات نسخ 🏳️‍🌈 ü");
+  assert.equal(escapeInvisible("a\u200Db"), "a\\u{200d}b");
 });
 
-test("a shell takes arguments as they are meant", () => {
-  assert.equal(quoted("jobs/1"), "jobs/1");
-  assert.equal(quoted("it's $HOME"), `'it'\\''s $HOME'`);
-  assert.equal(quoted("a\nb"), "$'a\\U0000000ab'");
-  assert.equal(operands("-x", "7"), "-- -x 7");
+test("shell arguments are quoted", () => {
+  assert.equal(shellQuote("jobs/1"), "jobs/1");
+  assert.equal(shellQuote("it's $HOME"), `'it'\\''s $HOME'`);
+  assert.equal(shellQuote("a\nb"), "$'a\\U0000000ab'");
+  assert.equal(shellOperands("-x", "7"), "-- -x 7");
 });
 
-test("spans have two units at most", () => {
-  assert.deepEqual([0, -5, 59_999, 60_000, 312_000, 7_500_000, 90_000_000].map(span), [
+test("durations have at most two units", () => {
+  assert.deepEqual([0, -5, 59_999, 60_000, 312_000, 7_500_000, 90_000_000].map(formatDuration), [
     "0 s",
     "0 s",
     "59 s",

@@ -1,14 +1,14 @@
 import type { AccessToken } from "./access-token.js";
-import { Connection, type ConnectionListener, MESSAGE_BYTES } from "./connection.js";
+import { Connection, type ConnectionListener, MESSAGE_BYTES_MAX } from "./connection.js";
 import type { CloseCause, Network, Target } from "./network.js";
-import type { Answer } from "./reply.js";
+import type { RawResponse } from "./reply.js";
 import type { Request } from "./request.js";
 import { monotonic } from "./runtime.js";
 
 /** The time until a failed upgrade is repeated, if plain requests work. */
 const UPGRADE_RETRY_MS = 10_000;
 /** The minimum time between two replacements of the connection. */
-const REPLACE_MS = 1_000;
+const RECONNECT_INTERVAL_MS = 1_000;
 const UNAUTHORIZED = 401;
 /** As `JSON.stringify` writes one. It makes a message malformed, and the node would close the connection of all holds. */
 const LONE_SURROGATE = /\\ud[89a-f][0-9a-f]{2}/;
@@ -17,7 +17,7 @@ export interface AddressListener {
   /** Whether the host has another address that has never failed. */
   hasAlternative(address: Address): boolean;
   /** The request was not sent, because no connection could be established. */
-  unreachable(request: Request, why: string): void;
+  unreachable(request: Request, detail: string): void;
   failed(address: Address): void;
   reportedRole(address: Address): void;
 }
@@ -33,7 +33,7 @@ export class Address implements ConnectionListener {
   #connection: Connection | undefined;
   #replacedAt = Number.NEGATIVE_INFINITY;
   /** No upgrade is attempted before this time. */
-  #upgradeAt = 0;
+  #nextUpgradeAt = 0;
   /** Whether HTTP has worked since the upgrade failed. Requests then do not wait for the next upgrade. */
   #isPlainWorking = false;
   #plainResponses = 0;
@@ -59,14 +59,14 @@ export class Address implements ConnectionListener {
 
   /** Whether new requests are sent as plain ones. */
   get isPlain(): boolean {
-    return !this.isConnected && (this.#isPlainWorking || monotonic() < this.#upgradeAt);
+    return !this.isConnected && (this.#isPlainWorking || monotonic() < this.#nextUpgradeAt);
   }
 
   send(request: Request): void {
     if (!request.isOpen) return;
     request.address = this;
     // A UTF-16 unit has at most three bytes in UTF-8.
-    const isLarge = request.body.length * 3 > MESSAGE_BYTES && this.#network.byteLength(request.body) > MESSAGE_BYTES;
+    const isLarge = request.body.length * 3 > MESSAGE_BYTES_MAX && this.#network.byteLength(request.body) > MESSAGE_BYTES_MAX;
     const needsPlain = isLarge || request.call === "lock" || LONE_SURROGATE.test(request.body);
     const connection = needsPlain ? undefined : this.#connect();
     if (connection !== undefined && !this.isPlain) connection.add(request);
@@ -89,8 +89,8 @@ export class Address implements ConnectionListener {
       }
       this.#plainResponses += 1;
       if (isFallback && !this.isConnected) this.#isPlainWorking = true;
-      if (result.status === UNAUTHORIZED && this.#token.replaces(token)) {
-        this.#upgradeAt = 0;
+      if (result.status === UNAUTHORIZED && this.#token.reloadAfterRejection(token)) {
+        this.#nextUpgradeAt = 0;
         this.post(request);
       } else request.respond(result);
     });
@@ -114,7 +114,7 @@ export class Address implements ConnectionListener {
   }
 
   /** The response to this request is late. The address is at fault only if nothing else has arrived either. */
-  reportLate(request: Request): void {
+  reportOverdue(request: Request): void {
     const { connection } = request;
     if (request.receivedBefore !== (connection?.received ?? this.#plainResponses)) return;
     if (connection === undefined) this.#isPlainWorking = false;
@@ -127,8 +127,8 @@ export class Address implements ConnectionListener {
     if (connection?.isRetired) return;
     if (connection !== undefined && connection === this.#connection) {
       const now = monotonic();
-      if (!connection.hasOpened) this.#upgradeAt = now + REPLACE_MS;
-      if (!connection.hasOpened || now >= this.#replacedAt + REPLACE_MS) {
+      if (!connection.hasOpened) this.#nextUpgradeAt = now + RECONNECT_INTERVAL_MS;
+      if (!connection.hasOpened || now >= this.#replacedAt + RECONNECT_INTERVAL_MS) {
         this.#replacedAt = now;
         this.retire();
       }
@@ -138,42 +138,42 @@ export class Address implements ConnectionListener {
 
   opened(): void {
     this.#isPlainWorking = false;
-    this.#upgradeAt = 0;
+    this.#nextUpgradeAt = 0;
   }
 
   reportedRole(connection: Connection): void {
     if (connection === this.#connection) this.#listener.reportedRole(this);
   }
 
-  responded(connection: Connection, request: Request, answer: Answer): void {
-    if (answer.status === UNAUTHORIZED && this.#token.replaces(connection.token)) {
+  responded(connection: Connection, request: Request, response: RawResponse): void {
+    if (response.status === UNAUTHORIZED && this.#token.reloadAfterRejection(connection.token)) {
       if (connection === this.#connection) this.retire();
       this.send(request);
-    } else request.respond(answer);
+    } else request.respond(response);
   }
 
-  closed(connection: Connection, cause: CloseCause, why: string, requests: readonly Request[]): void {
+  closed(connection: Connection, cause: CloseCause, detail: string, requests: readonly Request[]): void {
     const isCurrent = connection === this.#connection;
     if (isCurrent) this.#connection = undefined;
-    const hasNewToken = cause === "unauthorized" && this.#token.replaces(connection.token);
+    const hasNewToken = cause === "unauthorized" && this.#token.reloadAfterRejection(connection.token);
     if (connection.hasOpened) {
-      if (isCurrent && cause === "malformed") this.#fail(REPLACE_MS);
-      for (const request of requests) request.fail(why, cause !== "malformed");
+      if (isCurrent && cause === "malformed") this.#fail(RECONNECT_INTERVAL_MS);
+      for (const request of requests) request.fail(detail, cause !== "malformed");
     } else if (cause === "unreachable") {
-      if (isCurrent) this.#fail(this.#isPlainWorking ? REPLACE_MS : 0);
-      for (const request of requests) this.#listener.unreachable(request, why);
+      if (isCurrent) this.#fail(this.#isPlainWorking ? RECONNECT_INTERVAL_MS : 0);
+      for (const request of requests) this.#listener.unreachable(request, detail);
     } else {
       if (isCurrent && !hasNewToken) this.#fallBack(cause === "rejected" || cause === "unauthorized", requests.length > 0);
       for (const request of requests) {
         // A plain long poll needs a slot, so the hold must send it anew.
-        if (request.isLongPoll) request.fail(why, true);
+        if (request.isLongPoll) request.fail(detail, true);
         else this.send(request);
       }
     }
   }
 
   #connect(): Connection | undefined {
-    if (this.#connection === undefined && monotonic() >= this.#upgradeAt) {
+    if (this.#connection === undefined && monotonic() >= this.#nextUpgradeAt) {
       this.#connection = new Connection(this.#network, this.target, this.#token.value, this.#listener.hasAlternative(this), this);
     }
     return this.#connection;
@@ -182,13 +182,13 @@ export class Address implements ConnectionListener {
   /** An upgrade without a response may mean that the node is down. It is repeated soon, unless plain requests work. */
   #fallBack(hasResponded: boolean, hasRequests: boolean): void {
     if (hasResponded) this.#isPlainWorking = true;
-    if (this.#isPlainWorking) this.#upgradeAt = monotonic() + UPGRADE_RETRY_MS;
-    else if (hasRequests) this.#upgradeAt = monotonic() + REPLACE_MS;
+    if (this.#isPlainWorking) this.#nextUpgradeAt = monotonic() + UPGRADE_RETRY_MS;
+    else if (hasRequests) this.#nextUpgradeAt = monotonic() + RECONNECT_INTERVAL_MS;
   }
 
   #fail(upgradePauseMs = 0): void {
     this.failedAt = monotonic();
-    this.#upgradeAt = Math.max(this.#upgradeAt, this.failedAt + upgradePauseMs);
+    this.#nextUpgradeAt = Math.max(this.#nextUpgradeAt, this.failedAt + upgradePauseMs);
     this.#listener.failed(this);
   }
 }

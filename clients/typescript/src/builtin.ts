@@ -19,6 +19,6 @@ const NAMES = {
 };
 
 /** A module of Node.js. Bundlers for browsers must not look for it, so they do not see its name. */
-export function builtin<K extends keyof Modules>(name: K): Promise<Modules[K]> {
+export function importBuiltin<K extends keyof Modules>(name: K): Promise<Modules[K]> {
   return import(/* webpackIgnore: true */ /* @vite-ignore */ NAMES[name]);
 }

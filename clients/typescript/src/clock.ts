@@ -1,7 +1,7 @@
 import { monotonic, wall } from "./runtime.js";
 
 /** What the clocks of a machine say, in milliseconds. */
-export interface Reading {
+export interface ClockReading {
   /** Never goes back, but may stand still while the machine sleeps. */
   readonly monotonic: number;
   /** The time of day. It goes on during sleep, and people and NTP correct it both ways. */
@@ -16,27 +16,27 @@ const NOISE_MS = 50;
  * gains on it. The larger of the two would not do: a corrected wall clock would bring a dead lock back to life.
  */
 export class Clock {
-  readonly #read: () => Reading;
+  readonly #read: () => ClockReading;
   /** How far the wall clock is ahead of the monotonic one, as far as that is accounted for. */
-  #ahead: number;
-  #slept = 0;
+  #wallOffsetMs: number;
+  #suspendedMs = 0;
 
-  constructor(read: () => Reading = machine) {
+  constructor(read: () => ClockReading = readSystemClocks) {
     this.#read = read;
     const { monotonic, wall } = read();
-    this.#ahead = wall - monotonic;
+    this.#wallOffsetMs = wall - monotonic;
   }
 
   /** Milliseconds since some moment in the past. */
   now(): number {
     const { monotonic, wall } = this.#read();
-    const gain = wall - monotonic - this.#ahead;
-    if (gain > NOISE_MS) this.#slept += gain;
-    if (gain > NOISE_MS || gain < 0) this.#ahead += gain;
-    return monotonic + this.#slept;
+    const jump = wall - monotonic - this.#wallOffsetMs;
+    if (jump > NOISE_MS) this.#suspendedMs += jump;
+    if (jump > NOISE_MS || jump < 0) this.#wallOffsetMs += jump;
+    return monotonic + this.#suspendedMs;
   }
 }
 
-function machine(): Reading {
+function readSystemClocks(): ClockReading {
   return { monotonic: monotonic(), wall: wall() };
 }

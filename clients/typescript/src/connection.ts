@@ -1,24 +1,24 @@
 import { ChurnMap } from "./churn-map.js";
 import type { CloseCause, Network, Socket, SocketListener, Target } from "./network.js";
-import { type Answer, fieldsOf, parsed } from "./reply.js";
+import { asFields, parseFields, type RawResponse } from "./reply.js";
 import type { Request } from "./request.js";
 import { clearTimeout, monotonic, setBackgroundTimeout, type Timer } from "./runtime.js";
 
 /** A message takes no more requests beyond this size, and a larger request is sent as a plain one. */
-export const MESSAGE_BYTES = 64 * 1024;
+export const MESSAGE_BYTES_MAX = 64 * 1024;
 /** Limits for a TCP connect, and for the whole handshake, if no request waits for them. */
-const [CONNECT_MS, HANDSHAKE_MS] = [1_000, 5_000];
+const [CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS] = [1_000, 5_000];
 /** The limit for a TCP connect while the host has an untried address, as in Happy Eyeballs. */
-const CONNECT_SHORT_MS = 250;
+const SHORT_CONNECT_TIMEOUT_MS = 250;
 
 export interface ConnectionListener {
   /** The node's first message has arrived. */
   opened(connection: Connection): void;
   /** The first message has arrived, or {@link Connection.isLeader} has changed. */
   reportedRole(connection: Connection): void;
-  responded(connection: Connection, request: Request, answer: Answer): void;
+  responded(connection: Connection, request: Request, response: RawResponse): void;
   /** Called once, with the requests that got no response. */
-  closed(connection: Connection, cause: CloseCause, why: string, requests: readonly Request[]): void;
+  closed(connection: Connection, cause: CloseCause, detail: string, requests: readonly Request[]): void;
 }
 
 /** One WebSocket to a node. It batches requests, and matches the responses to them. */
@@ -35,7 +35,7 @@ export class Connection implements SocketListener {
   readonly #socket: Socket;
   #requests = new ChurnMap<number, Request>();
   #unsent: Request[] = [];
-  #lastN = 0;
+  #lastRequestNumber = 0;
   #idleSince = monotonic();
   #timer: Timer;
   #isClosed = false;
@@ -48,7 +48,7 @@ export class Connection implements SocketListener {
     this.#timer = setBackgroundTimeout(() => {
       if (hasAlternative && this.#socket.isConnecting) this.closed("unreachable", "connection timed out");
       else this.#closeIfIdle();
-    }, CONNECT_SHORT_MS);
+    }, SHORT_CONNECT_TIMEOUT_MS);
   }
 
   /** Whether the node's first message has arrived. It stays true after the connection has closed. */
@@ -61,8 +61,8 @@ export class Connection implements SocketListener {
   }
 
   add(request: Request): void {
-    this.#lastN += 1;
-    request.n = this.#lastN;
+    this.#lastRequestNumber += 1;
+    request.n = this.#lastRequestNumber;
     request.connection = this;
     request.receivedBefore = this.received;
     if (this.isIdle) this.#socket.keepProcessAlive(true);
@@ -84,21 +84,21 @@ export class Connection implements SocketListener {
 
   message(text: string): void {
     if (this.#isClosed) return;
-    const { leader, responses } = parsed(text);
+    const { leader, responses } = parseFields(text);
     if (!Array.isArray(responses)) {
       this.closed("malformed", "not a Leasehold response: invalid WebSocket message");
       return;
     }
-    const isNews = !this.hasOpened || this.isLeader !== (leader === true);
+    const hasRoleChanged = !this.hasOpened || this.isLeader !== (leader === true);
     this.isLeader = leader === true;
     this.received += 1;
     if (this.received === 1) {
       this.#listener.opened(this);
       this.#flush();
     }
-    if (isNews) this.#listener.reportedRole(this);
+    if (hasRoleChanged) this.#listener.reportedRole(this);
     for (const response of responses) {
-      const { n, status, body } = fieldsOf(response);
+      const { n, status, body } = asFields(response);
       const request = this.#requests.get(n as number);
       if (request === undefined) continue;
       this.remove(request);
@@ -106,7 +106,7 @@ export class Connection implements SocketListener {
     }
   }
 
-  closed(cause: CloseCause, why: string): void {
+  closed(cause: CloseCause, detail: string): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     clearTimeout(this.#timer);
@@ -114,7 +114,7 @@ export class Connection implements SocketListener {
     const requests = [...this.#requests.values()];
     this.#requests = new ChurnMap();
     this.#unsent = [];
-    this.#listener.closed(this, cause, why, requests);
+    this.#listener.closed(this, cause, detail, requests);
   }
 
   readonly #flush = (): void => {
@@ -125,7 +125,7 @@ export class Connection implements SocketListener {
       if (!isOpen) continue;
       const entry = `{"n":${n},"call":"${call}","body":${body}}`;
       const entryBytes = this.#network.byteLength(entry) + 1;
-      if (bytes > 0 && bytes + entryBytes >= MESSAGE_BYTES) {
+      if (bytes > 0 && bytes + entryBytes >= MESSAGE_BYTES_MAX) {
         this.#socket.send(`${text}]`);
         bytes = 0;
       }
@@ -136,9 +136,10 @@ export class Connection implements SocketListener {
   };
 
   #closeIfIdle(): void {
-    const limitMs = this.hasOpened ? this.#network.idleMs : this.#socket.isConnecting ? CONNECT_MS : HANDSHAKE_MS;
+    const limitMs = this.hasOpened ? this.#network.idleMs : this.#socket.isConnecting ? CONNECT_TIMEOUT_MS : HANDSHAKE_TIMEOUT_MS;
     const leftMs = this.isIdle ? this.#idleSince + limitMs - monotonic() : limitMs;
     if (leftMs <= 0) this.closed("closed", "connection idle");
-    else this.#timer = setBackgroundTimeout(() => this.#closeIfIdle(), Math.min(Math.ceil(leftMs), this.#network.idleMs, CONNECT_MS));
+    else
+      this.#timer = setBackgroundTimeout(() => this.#closeIfIdle(), Math.min(Math.ceil(leftMs), this.#network.idleMs, CONNECT_TIMEOUT_MS));
   }
 }

@@ -1,6 +1,6 @@
 import type { LossReason } from "./reply.js";
 
-const IN_WORDS: Readonly<Record<LossReason, string>> = {
+const LOSS_DESCRIPTIONS: Readonly<Record<LossReason, string>> = {
   released: "already released",
   expired: "the lease was not renewed in time",
   forced: "force-released",
@@ -15,8 +15,8 @@ export class LockLostError extends Error {
   readonly reason: LossReason;
 
   /** @internal `more` is what an operator said, or what was wrong with the nodes. */
-  constructor(locks: string, reason: LossReason, more: string) {
-    super(`lost ${locks}: ${IN_WORDS[reason]}${more && ` (${more})`}`);
+  constructor(locks: string, reason: LossReason, detail: string) {
+    super(`lost ${locks}: ${LOSS_DESCRIPTIONS[reason]}${detail && ` (${detail})`}`);
     this.reason = reason;
   }
 }

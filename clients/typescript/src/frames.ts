@@ -12,20 +12,20 @@ const MESSAGE_BYTES_MAX = 2 * 1024 * 1024;
 /** Returns one final frame. `mask` is a random 32-bit number. */
 export function encodeFrame(opcode: number, payload: string | Buffer, mask: number): Buffer {
   const length = Buffer.byteLength(payload);
-  const maskAt = length <= SHORT_MAX ? 2 : length <= 0xffff ? 4 : 10;
-  const start = maskAt + 4;
+  const maskOffset = length <= SHORT_MAX ? 2 : length <= 0xffff ? 4 : 10;
+  const start = maskOffset + 4;
   const frame = Buffer.allocUnsafe(start + length);
   frame[0] = FINAL | opcode;
-  frame[1] = MASKED | (maskAt === 2 ? length : maskAt === 4 ? LENGTH_16 : LENGTH_64);
-  if (maskAt === 4) frame.writeUInt16BE(length, 2);
-  if (maskAt === 10) frame.writeBigUInt64BE(BigInt(length), 2);
-  frame.writeUInt32BE(mask, maskAt);
+  frame[1] = MASKED | (maskOffset === 2 ? length : maskOffset === 4 ? LENGTH_16 : LENGTH_64);
+  if (maskOffset === 4) frame.writeUInt16BE(length, 2);
+  if (maskOffset === 10) frame.writeBigUInt64BE(BigInt(length), 2);
+  frame.writeUInt32BE(mask, maskOffset);
   if (typeof payload === "string") frame.write(payload, start);
   else payload.copy(frame, start);
   const view = new DataView(frame.buffer, frame.byteOffset + start, length);
-  let at = 0;
-  for (; at + 4 <= length; at += 4) view.setInt32(at, view.getInt32(at) ^ mask);
-  for (; at < length; at += 1) view.setUint8(at, view.getUint8(at) ^ (mask >>> (24 - 8 * (at % 4))));
+  let offset = 0;
+  for (; offset + 4 <= length; offset += 4) view.setInt32(offset, view.getInt32(offset) ^ mask);
+  for (; offset < length; offset += 1) view.setUint8(offset, view.getUint8(offset) ^ (mask >>> (24 - 8 * (offset % 4))));
   return frame;
 }
 

@@ -1,26 +1,26 @@
-import { type Answer, type Grant, type LossReason, type Reply, read } from "./reply.js";
-import { Route } from "./route.js";
+import { Failover } from "./failover.js";
+import { type Grant, type LossReason, parseReply, type RawResponse, type Reply } from "./reply.js";
 
 /** What is asked for. */
-export interface Wish {
+export interface HoldSpec {
   /** The fields of every hold request that never change, with the id. */
   readonly fields: Readonly<Record<string, unknown>> & { readonly id: string };
   readonly ttlMs: number;
   /** Whether it stands in line, or only tries. */
-  readonly waits: boolean;
+  readonly shouldWait: boolean;
 }
 
 /** How it stands. All but the first two are final. */
 export type State =
-  | { readonly is: "waiting" }
-  | { readonly is: "held"; readonly until: number; readonly grants: readonly [Grant, ...Grant[]] }
-  | { readonly is: "lost"; readonly reason: LossReason; readonly note: string }
-  | { readonly is: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
-  | { readonly is: "failed"; readonly reason: string; readonly message: string }
-  | { readonly is: "released" };
+  | { readonly kind: "waiting" }
+  | { readonly kind: "held"; readonly deadline: number; readonly grants: readonly [Grant, ...Grant[]] }
+  | { readonly kind: "lost"; readonly reason: LossReason; readonly note: string }
+  | { readonly kind: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
+  | { readonly kind: "failed"; readonly reason: string; readonly message: string }
+  | { readonly kind: "released" };
 
 /** A request to send now. */
-export interface Send {
+export interface Attempt {
   readonly number: number;
   readonly node: number;
   readonly call: "hold" | "release";
@@ -30,352 +30,355 @@ export interface Send {
   readonly waitMs: number;
 }
 
-interface Open extends Send {
+interface PendingAttempt extends Attempt {
   readonly sentAt: number;
   /** From then on another node is asked, too. */
-  readonly lateAt: number;
+  readonly timeoutAt: number;
 }
 
 /** How long a node may keep an answer back, as a part of the ttl and at most. */
-const [POLL, POLL_MAX_MS] = [1 / 6, 10_000];
+const [LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS] = [1 / 6, 10_000];
 /** How long the answer may take beyond that. */
-const [PATIENCE, PATIENCE_MAX_MS] = [1 / 12, 2_500];
+const [TIMEOUT_TTL_FRACTION, TIMEOUT_MAX_MS] = [1 / 12, 2_500];
 /** A lock that is held for less costs no renewal. */
-const RENEWAL_PAUSE_MAX_MS = 1_000;
+const RENEWAL_DELAY_MAX_MS = 1_000;
 /** Between two requests that a node could have kept back, and did not. */
-const POLL_PAUSE_MS = 50;
+const POLL_DELAY_MS = 50;
 /** Who has no locks yet is told after this time that no node answers. A try is not to take longer than another answer. */
-export const [UNREACHABLE_MS, UNREACHABLE_TRY_MS] = [10_000, PATIENCE_MAX_MS];
+export const [UNREACHABLE_MS, TRY_LOCK_UNREACHABLE_MS] = [10_000, TIMEOUT_MAX_MS];
 /** How much a failure says of the cluster: that nothing came back, that a node is silent, what a node said. */
-const [CUT, SILENT, TOLD] = [0, 1, 2];
+const [CONNECTION_ERROR, NO_RESPONSE, ERROR_RESPONSE] = [0, 1, 2];
 /** Requests without an answer, which may still come. */
-const OPEN_MAX = 4;
-const WAITING: State = { is: "waiting" };
-const RELEASED: State = { is: "released" };
+const PENDING_MAX = 4;
+const WAITING: State = { kind: "waiting" };
+const RELEASED: State = { kind: "released" };
 
 /**
  * One hold, from the first request to the answer to its release. It has no sockets, timers and clocks: it is told what
  * came back and what time it is, in milliseconds. `tests/vectors/README.md` has the rules, which all clients share.
  */
 export class Hold {
-  readonly #wish: Wish;
+  readonly #spec: HoldSpec;
   /** The JSON of the unchanging fields, without its closing brace. */
-  readonly #bodyStart: string;
-  readonly #route: Route;
-  readonly #patienceMs: number;
+  readonly #bodyPrefix: string;
+  readonly #failover: Failover;
+  readonly #responseTimeoutMs: number;
   #unreachableMs: number;
   #state = WAITING;
-  #open: Open[] = [];
+  #pending: PendingAttempt[] = [];
   /** The newest request, until it is answered or late. */
-  #awaited: Open | undefined;
+  #current: PendingAttempt | undefined;
   #sendAt: number;
   /** The last request, if it was answered. The next one follows from that. */
-  #last: Open | undefined;
-  #requests = 0;
-  #holds = 0;
+  #lastCompleted: PendingAttempt | undefined;
+  #requestCount = 0;
+  #holdRequestCount = 0;
   #token: bigint | undefined;
   /** After that the cluster has ended the hold, whatever it granted. */
-  #overAt: number;
+  #clusterExpiryAt: number;
   #isReleasing = false;
   /** One request is sent for it in any case: the cluster may have stood still, and with it the time of the locks. */
-  #isReleaseTried = false;
-  #isOver = false;
+  #hasAttemptedRelease = false;
+  #isFinished = false;
   /** Whether the wait limit passed before the first response. The hold then behaves like a try-lock. */
   #isTimedOut = false;
   /** Whether a request has been repeated after an interruption, and no response has arrived since. */
-  #isRepeating = false;
+  #isRetrying = false;
   /** Whether a node has responded with `waiting`. */
   isQueued = false;
   /** Whether the cluster may still know the hold, although it has ended here. */
-  mayRemain = false;
+  mayRemainOnCluster = false;
   /** Whether the first request may be sent. Too many at once would be late. */
-  mayBegin = true;
+  mayStart = true;
   /** Whether a node may keep an answer back until there is news. It costs a connection. */
-  mayLinger = true;
+  mayLongPoll = true;
   /** Of what was wrong since a node last helped, what says most, in words. */
-  problem: { readonly node: number; readonly why: string; readonly weight: number } | undefined;
+  failure: { readonly node: number; readonly detail: string; readonly priority: number } | undefined;
 
-  constructor(wish: Wish, nodes: number, now: number) {
-    this.#wish = wish;
-    this.#bodyStart = JSON.stringify(wish.fields).slice(0, -1);
-    this.#route = new Route(nodes);
-    this.#patienceMs = Math.min(wish.ttlMs * PATIENCE, PATIENCE_MAX_MS);
-    this.#unreachableMs = wish.waits ? UNREACHABLE_MS : UNREACHABLE_TRY_MS;
+  constructor(spec: HoldSpec, nodeCount: number, now: number) {
+    this.#spec = spec;
+    this.#bodyPrefix = JSON.stringify(spec.fields).slice(0, -1);
+    this.#failover = new Failover(nodeCount);
+    this.#responseTimeoutMs = Math.min(spec.ttlMs * TIMEOUT_TTL_FRACTION, TIMEOUT_MAX_MS);
+    this.#unreachableMs = spec.shouldWait ? UNREACHABLE_MS : TRY_LOCK_UNREACHABLE_MS;
     this.#sendAt = now;
-    this.#overAt = now;
+    this.#clusterExpiryAt = now;
   }
 
   get state(): State {
     return this.#state;
   }
 
-  get waits(): boolean {
-    return this.#wish.waits;
+  get shouldWait(): boolean {
+    return this.#spec.shouldWait;
   }
 
-  get hasBegun(): boolean {
-    return this.#requests > 0;
+  get hasStarted(): boolean {
+    return this.#requestCount > 0;
   }
 
   /** Whether a request has failed since the last response. */
   get isFailing(): boolean {
-    return this.#route.failingSince < Number.POSITIVE_INFINITY;
+    return this.#failover.failingSince < Number.POSITIVE_INFINITY;
   }
 
   /** The node that answered last, or is asked next. */
   get node(): number {
-    return this.#route.node;
+    return this.#failover.node;
   }
 
   /** Whether there is nothing left to do: the state is final, and the cluster knows. */
-  get isOver(): boolean {
-    return this.#isOver;
+  get isFinished(): boolean {
+    return this.#isFinished;
   }
 
   /** When {@link next} has something to do, if nothing comes back before. */
   get wakeAt(): number {
-    if (this.#isOver) return Number.POSITIVE_INFINITY;
-    const soonest = this.#awaited?.lateAt ?? this.#dueAt;
-    if (this.#state.is === "held") return Math.min(soonest, this.#state.until);
-    return this.#state.is === "waiting" ? Math.min(soonest, this.#route.failingSince + this.#unreachableMs) : soonest;
+    if (this.#isFinished) return Number.POSITIVE_INFINITY;
+    const soonest = this.#current?.timeoutAt ?? this.#dueAt;
+    if (this.#state.kind === "held") return Math.min(soonest, this.#state.deadline);
+    return this.#state.kind === "waiting" ? Math.min(soonest, this.#failover.failingSince + this.#unreachableMs) : soonest;
   }
 
   /** Returns the number of the request that {@link next} will find to be late. */
-  lateRequest(now: number): number | undefined {
-    return this.#awaited && now >= this.#awaited.lateAt ? this.#awaited.number : undefined;
+  overdueRequest(now: number): number | undefined {
+    return this.#current && now >= this.#current.timeoutAt ? this.#current.number : undefined;
   }
 
   /** Sends the next request to this node, unless a request is pending or a failover is in progress. */
   moveTo(node: number): void {
-    if (!this.#awaited && !this.isFailing) this.#route.moveTo(node);
+    if (!this.#current && !this.isFailing) this.#failover.moveTo(node);
   }
 
   /** Returns what to send now. Ask until there is nothing more. */
-  next(now: number): Send | undefined {
-    if (this.#awaited && now >= this.#awaited.lateAt) {
-      this.#note(this.#awaited, "request timed out", SILENT, now);
-      this.#askAnother(this.#awaited, now);
+  next(now: number): Attempt | undefined {
+    if (this.#current && now >= this.#current.timeoutAt) {
+      this.#recordFailure(this.#current, "request timed out", NO_RESPONSE, now);
+      this.#failOver(this.#current, now);
     }
-    this.look(now);
-    return this.#isOver || this.#awaited || now < this.#dueAt ? undefined : this.#send(now);
+    this.checkDeadlines(now);
+    return this.#isFinished || this.#current || now < this.#dueAt ? undefined : this.#startAttempt(now);
   }
 
   /** Sees what the time has ended. */
-  look(now: number): void {
-    if (this.#state.is === "held") {
-      if (now >= this.#state.until) this.#end({ is: "lost", reason: "expired", note: "" }, now);
-    } else if (this.#state.is === "waiting") {
-      if (now >= this.#route.failingSince + this.#unreachableMs) this.#end(this.#unreachable(), now);
-    } else if (now >= this.#overAt && this.#isReleaseTried && !this.#awaited) {
+  checkDeadlines(now: number): void {
+    if (this.#state.kind === "held") {
+      if (now >= this.#state.deadline) this.#end({ kind: "lost", reason: "expired", note: "" }, now);
+    } else if (this.#state.kind === "waiting") {
+      if (now >= this.#failover.failingSince + this.#unreachableMs) this.#end(this.#unreachableState(), now);
+    } else if (now >= this.#clusterExpiryAt && this.#hasAttemptedRelease && !this.#current) {
       this.#finish();
     }
   }
 
   /** The user gives the locks back, or no longer waits for them. */
   release(now: number): void {
-    this.look(now);
-    if (this.#state.is === "held" || this.#state.is === "waiting") this.#end(RELEASED, now);
+    this.checkDeadlines(now);
+    if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end(RELEASED, now);
   }
 
   /** The wait limit has passed. It applies to queueing, so a first attempt continues. If no node responds, that is the reported reason. */
   timeOut(now: number): void {
     this.#isTimedOut = true;
-    if (!this.isQueued) this.#unreachableMs = UNREACHABLE_TRY_MS;
-    this.look(now);
-    if (this.#state.is !== "waiting" || !(this.isQueued || this.#route.hasFailedEverywhere)) return;
-    this.#end(this.#route.isTried ? RELEASED : this.#unreachable(), now);
+    if (!this.isQueued) this.#unreachableMs = TRY_LOCK_UNREACHABLE_MS;
+    this.checkDeadlines(now);
+    if (this.#state.kind !== "waiting" || !(this.isQueued || this.#failover.haveAllNodesFailed)) return;
+    this.#end(this.#failover.isResponsive ? RELEASED : this.#unreachableState(), now);
   }
 
   /** The user can no longer use the locks. */
   abandon(now: number, note: string): void {
-    this.look(now);
-    if (this.#state.is === "held" || this.#state.is === "waiting") this.#end({ is: "lost", reason: "released", note }, now);
+    this.checkDeadlines(now);
+    if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end({ kind: "lost", reason: "released", note }, now);
   }
 
   /** Whether an answer to this request would still count. */
-  counts(number: number): boolean {
-    return this.#find(number) !== undefined;
+  isPending(number: number): boolean {
+    return this.#findPending(number) !== undefined;
   }
 
   /** Applies a response. Returns false if a working node would not have sent it. */
-  answered(number: number, answer: Answer, now: number): boolean {
-    this.look(now);
-    const request = this.#find(number);
+  onResponse(number: number, response: RawResponse, now: number): boolean {
+    this.checkDeadlines(now);
+    const request = this.#findPending(number);
     if (request === undefined) return true;
-    const reply = read(answer);
-    const problem = request.call === "release" ? this.#takeEnd(reply) : this.#take(request, reply, now);
-    if (problem !== undefined) this.failed(number, problem, now, TOLD);
-    return reply.state !== "none";
+    const reply = parseReply(response);
+    const failure = request.call === "release" ? this.#applyReleaseReply(reply) : this.#applyHoldReply(request, reply, now);
+    if (failure !== undefined) this.onFailure(number, failure, now, ERROR_RESPONSE);
+    return reply.state !== "unusable";
   }
 
   /** A connection that had worked has closed. The request is repeated at once; only a second interruption in a row is a failure. */
-  interrupted(number: number, why: string, now: number): void {
-    if (this.#isRepeating || number !== this.#awaited?.number) {
-      this.failed(number, why, now);
+  onInterruption(number: number, detail: string, now: number): void {
+    if (this.#isRetrying || number !== this.#current?.number) {
+      this.onFailure(number, detail, now);
       return;
     }
-    this.#isRepeating = true;
-    this.#open = this.#open.filter((open) => open.number !== number);
-    this.#awaited = undefined;
-    this.#last = undefined;
+    this.#isRetrying = true;
+    this.#pending = this.#pending.filter((attempt) => attempt.number !== number);
+    this.#current = undefined;
+    this.#lastCompleted = undefined;
     this.#sendAt = now;
   }
 
   /** A request got no answer that helps, and will get none. */
-  failed(number: number, why: string, now: number, weight = CUT): void {
-    const request = this.#find(number);
-    this.#open = this.#open.filter((open) => open !== request);
+  onFailure(number: number, detail: string, now: number, priority = CONNECTION_ERROR): void {
+    const request = this.#findPending(number);
+    this.#pending = this.#pending.filter((attempt) => attempt !== request);
     if (request === undefined) return;
-    this.#note(request, why, weight, now);
-    if (request === this.#awaited) this.#askAnother(request, now);
+    this.#recordFailure(request, detail, priority, now);
+    if (request === this.#current) this.#failOver(request, now);
   }
 
-  #find(number: number): Open | undefined {
-    for (const open of this.#open) if (open.number === number) return open;
+  #findPending(number: number): PendingAttempt | undefined {
+    for (const attempt of this.#pending) if (attempt.number === number) return attempt;
     return undefined;
   }
 
   /** When the next request is to be sent. */
   get #dueAt(): number {
-    if (this.#last === undefined) return this.mayBegin ? this.#sendAt : Number.POSITIVE_INFINITY;
-    const { sentAt, waitMs } = this.#last;
-    const { ttlMs } = this.#wish;
-    if (!this.mayLinger) return sentAt + Math.min(ttlMs * POLL, POLL_MAX_MS);
-    if (this.#state.is === "held") return sentAt + Math.min(ttlMs * PATIENCE, RENEWAL_PAUSE_MAX_MS);
-    return sentAt + (waitMs > 0 ? POLL_PAUSE_MS : 0);
+    if (this.#lastCompleted === undefined) return this.mayStart ? this.#sendAt : Number.POSITIVE_INFINITY;
+    const { sentAt, waitMs } = this.#lastCompleted;
+    const { ttlMs } = this.#spec;
+    if (!this.mayLongPoll) return sentAt + Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS);
+    if (this.#state.kind === "held") return sentAt + Math.min(ttlMs * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MAX_MS);
+    return sentAt + (waitMs > 0 ? POLL_DELAY_MS : 0);
   }
 
-  #send(now: number): Send {
-    this.#requests += 1;
-    this.#isReleaseTried = this.#isReleasing;
+  #startAttempt(now: number): Attempt {
+    this.#requestCount += 1;
+    this.#hasAttemptedRelease = this.#isReleasing;
     const call = this.#isReleasing ? "release" : "hold";
     const waitMs = this.#isReleasing ? undefined : this.#waitMs;
-    const body = this.#isReleasing ? `{"id":"${this.#wish.fields.id}"}` : this.#renewal(now, waitMs);
-    const lateAt = now + (waitMs ?? 0) + this.#patienceMs;
-    this.#awaited = { number: this.#requests, node: this.#route.node, call, body, sentAt: now, waitMs: waitMs ?? 0, lateAt };
-    this.#open = this.#open.length === 0 || !this.mayLinger ? [this.#awaited] : [...this.#open, this.#awaited].slice(-OPEN_MAX);
-    return this.#awaited;
+    const body = this.#isReleasing ? `{"id":"${this.#spec.fields.id}"}` : this.#nextHoldBody(now, waitMs);
+    const timeoutAt = now + (waitMs ?? 0) + this.#responseTimeoutMs;
+    this.#current = { number: this.#requestCount, node: this.#failover.node, call, body, sentAt: now, waitMs: waitMs ?? 0, timeoutAt };
+    this.#pending =
+      this.#pending.length === 0 || !this.mayLongPoll ? [this.#current] : [...this.#pending, this.#current].slice(-PENDING_MAX);
+    return this.#current;
   }
 
   /** The `wait_ms` of the next hold request. It is 0 while the node is not known to respond, so that a hung one shows at once. */
   get #waitMs(): number | undefined {
-    const { ttlMs, waits } = this.#wish;
-    if (!waits && this.#token === undefined) return undefined;
-    return this.#route.isTried && this.mayLinger && !this.#isRepeating ? Math.floor(Math.min(ttlMs * POLL, POLL_MAX_MS)) : 0;
+    const { ttlMs, shouldWait } = this.#spec;
+    if (!shouldWait && this.#token === undefined) return undefined;
+    return this.#failover.isResponsive && this.mayLongPoll && !this.#isRetrying
+      ? Math.floor(Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS))
+      : 0;
   }
 
-  #renewal(now: number, waitMs: number | undefined): string {
-    const { ttlMs } = this.#wish;
-    this.#holds += 1;
-    this.#overAt = now + ttlMs;
+  #nextHoldBody(now: number, waitMs: number | undefined): string {
+    const { ttlMs } = this.#spec;
+    this.#holdRequestCount += 1;
+    this.#clusterExpiryAt = now + ttlMs;
     const token = this.#token === undefined ? "" : `,"token":"${this.#token}"`;
-    return `${this.#bodyStart},"ttl_ms":${ttlMs},"send":${this.#holds}${token}${waitMs === undefined ? "" : `,"wait_ms":${waitMs}`}}`;
+    return `${this.#bodyPrefix},"ttl_ms":${ttlMs},"send":${this.#holdRequestCount}${token}${waitMs === undefined ? "" : `,"wait_ms":${waitMs}`}}`;
   }
 
   /** Does what a node says of the hold, or returns what is wrong with it. */
-  #take(request: Open, reply: Reply, now: number): string | undefined {
+  #applyHoldReply(request: PendingAttempt, reply: Reply, now: number): string | undefined {
     switch (reply.state) {
       case "held":
-        return this.#grant(request, reply, now);
+        return this.#applyGrant(request, reply, now);
       case "waiting":
         this.isQueued = true;
-        this.#heard(request);
-        if (this.#isTimedOut && this.#state.is === "waiting") this.#end(RELEASED, now);
+        this.#recordSuccess(request);
+        if (this.#isTimedOut && this.#state.kind === "waiting") this.#end(RELEASED, now);
         return undefined;
       case "lost":
-        this.#end({ is: "lost", reason: reply.reason, note: reply.note }, now, false);
+        this.#end({ kind: "lost", reason: reply.reason, note: reply.note }, now, false);
         return undefined;
       case "refused":
-        if (this.#state.is !== "waiting") return "unexpected rejection while renewing a held lock";
-        this.#end({ is: "refused", reason: reply.reason, cycle: reply.cycle }, now, this.#holds > 1);
+        if (this.#state.kind !== "waiting") return "unexpected rejection while renewing a held lock";
+        this.#end({ kind: "refused", reason: reply.reason, cycle: reply.cycle }, now, this.#holdRequestCount > 1);
         return undefined;
       case "failed": {
         const { reason, message } = reply;
-        if (this.#state.is !== "waiting" || request !== this.#awaited) return message;
-        this.#end({ is: "failed", reason, message }, now, this.#holds > 1);
+        if (this.#state.kind !== "waiting" || request !== this.#current) return message;
+        this.#end({ kind: "failed", reason, message }, now, this.#holdRequestCount > 1);
         return undefined;
       }
-      case "none":
-        return reply.problem;
+      case "unusable":
+        return reply.failure;
       case "ended":
         return "unexpected response";
     }
   }
 
-  #grant(request: Open, { ttlMs, grants }: Reply & { state: "held" }, now: number): string | undefined {
+  #applyGrant(request: PendingAttempt, { ttlMs, grants }: Reply & { state: "held" }, now: number): string | undefined {
     // Never longer than asked for: a release counts on that.
-    const until = request.sentAt + Math.min(ttlMs, this.#wish.ttlMs);
-    const before = this.#state.is === "held" ? this.#state : undefined;
-    if (before === undefined && until <= now) return "the response arrived after the lease had expired";
-    if (before?.grants.some(({ token }, at) => token !== grants[at]?.token)) {
+    const deadline = request.sentAt + Math.min(ttlMs, this.#spec.ttlMs);
+    const previous = this.#state.kind === "held" ? this.#state : undefined;
+    if (previous === undefined && deadline <= now) return "the response arrived after the lease had expired";
+    if (previous?.grants.some(({ token }, index) => token !== grants[index]?.token)) {
       // They were taken anew, so they are other locks.
-      this.#end({ is: "lost", reason: "unknown", note: "" }, now);
+      this.#end({ kind: "lost", reason: "unknown", note: "" }, now);
       return undefined;
     }
     this.#token = grants[0].token;
-    this.#state = { is: "held", grants, until: Math.max(until, before?.until ?? until) };
-    this.#heard(request);
+    this.#state = { kind: "held", grants, deadline: Math.max(deadline, previous?.deadline ?? deadline) };
+    this.#recordSuccess(request);
     return undefined;
   }
 
-  #takeEnd(reply: Reply): string | undefined {
-    if (reply.state === "none") return reply.problem;
+  #applyReleaseReply(reply: Reply): string | undefined {
+    if (reply.state === "unusable") return reply.failure;
     if (reply.state !== "ended" && reply.state !== "failed") return "unexpected response";
     // Who gave up a wait has lost nothing.
-    const hadIt = this.#state.is === "released" && this.#token !== undefined;
-    if (reply.state === "ended" && reply.reason !== undefined && hadIt) {
-      this.#state = { is: "lost", reason: reply.reason, note: "" };
+    const wasHeld = this.#state.kind === "released" && this.#token !== undefined;
+    if (reply.state === "ended" && reply.reason !== undefined && wasHeld) {
+      this.#state = { kind: "lost", reason: reply.reason, note: "" };
     }
-    this.mayRemain = reply.state === "failed";
+    this.mayRemainOnCluster = reply.state === "failed";
     this.#finish();
     return undefined;
   }
 
   /** A node has answered, so what others say to earlier requests is no news. */
-  #heard(request: Open): void {
-    this.#open = this.#open.filter(({ number }) => number > request.number);
-    this.#route.answered(request.node);
-    this.problem = undefined;
-    this.#isRepeating = false;
-    if (request !== this.#awaited) return;
-    this.#awaited = undefined;
-    this.#last = request;
+  #recordSuccess(request: PendingAttempt): void {
+    this.#pending = this.#pending.filter(({ number }) => number > request.number);
+    this.#failover.onResponse(request.node);
+    this.failure = undefined;
+    this.#isRetrying = false;
+    if (request !== this.#current) return;
+    this.#current = undefined;
+    this.#lastCompleted = request;
   }
 
-  #note({ node, call, lateAt }: Open, why: string, weight: number, now: number): void {
+  #recordFailure({ node, call, timeoutAt }: PendingAttempt, detail: string, priority: number, now: number): void {
     // A holder that notices a failure this late was paused, so the node is not at fault.
-    if (this.#state.is === "held" && now >= Math.min(this.#state.until, lateAt + PATIENCE_MAX_MS)) return;
-    if (call === "hold" && weight >= (this.problem?.weight ?? CUT)) this.problem = { node, why, weight };
+    if (this.#state.kind === "held" && now >= Math.min(this.#state.deadline, timeoutAt + TIMEOUT_MAX_MS)) return;
+    if (call === "hold" && priority >= (this.failure?.priority ?? CONNECTION_ERROR)) this.failure = { node, detail, priority };
   }
 
   /** Its message is what a node said, if one did. */
-  #unreachable(): State {
-    return { is: "failed", reason: "unreachable", message: this.problem?.weight === TOLD ? this.problem.why : "" };
+  #unreachableState(): State {
+    return { kind: "failed", reason: "unreachable", message: this.failure?.priority === ERROR_RESPONSE ? this.failure.detail : "" };
   }
 
-  #askAnother(request: Open, now: number): void {
-    this.#awaited = undefined;
-    this.#last = undefined;
-    this.#sendAt = now + this.#route.failed(request.node, now, this.#patienceMs);
+  #failOver(request: PendingAttempt, now: number): void {
+    this.#current = undefined;
+    this.#lastCompleted = undefined;
+    this.#sendAt = now + this.#failover.onFailure(request.node, now, this.#responseTimeoutMs);
   }
 
-  #end(state: State, now: number, isToldToCluster = true): void {
+  #end(state: State, now: number, needsRelease = true): void {
     this.#state = state;
-    this.#open = [];
-    this.#awaited = undefined;
-    this.#last = undefined;
-    this.mayBegin = true;
+    this.#pending = [];
+    this.#current = undefined;
+    this.#lastCompleted = undefined;
+    this.mayStart = true;
     this.#isReleasing = true;
-    this.#isRepeating = false;
-    this.#route.startRound();
+    this.#isRetrying = false;
+    this.#failover.resetBackoff();
     this.#sendAt = now;
-    this.mayRemain = isToldToCluster && this.#holds > 0;
-    if (!this.mayRemain) this.#finish();
+    this.mayRemainOnCluster = needsRelease && this.#holdRequestCount > 0;
+    if (!this.mayRemainOnCluster) this.#finish();
   }
 
   #finish(): void {
-    this.#isOver = true;
-    this.#open = [];
-    this.#awaited = undefined;
+    this.#isFinished = true;
+    this.#pending = [];
+    this.#current = undefined;
   }
 }

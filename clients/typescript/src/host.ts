@@ -1,11 +1,11 @@
 import type { AccessToken } from "./access-token.js";
 import { Address, type AddressListener } from "./address.js";
-import { describe, type Network } from "./network.js";
+import { describeError, type Network } from "./network.js";
 import type { Request } from "./request.js";
 import { monotonic } from "./runtime.js";
 
 /** The maximum age of a lookup after a failure. */
-const FRESH_MS = 500;
+const LOOKUP_INTERVAL_MIN_MS = 500;
 
 export interface HostListener {
   /** The address that takes the host's requests has failed. */
@@ -28,7 +28,7 @@ export class Host implements AddressListener {
   readonly #resolve: (() => Promise<readonly string[]>) | undefined;
   #lookup: Promise<void> | undefined;
   #lookedUpAt = Number.NEGATIVE_INFINITY;
-  #lookupProblem = "the host name has no address";
+  #lookupError = "the host name has no address";
 
   constructor(url: string, network: Network, token: AccessToken, listener: HostListener) {
     this.url = url;
@@ -44,13 +44,13 @@ export class Host implements AddressListener {
   send(request: Request): void {
     const address = this.addresses[0];
     if (address !== undefined) address.send(request);
-    else void this.resolved().then(() => (this.addresses.length > 0 ? this.send(request) : request.fail(this.#lookupProblem)));
+    else void this.waitForAddresses().then(() => (this.addresses.length > 0 ? this.send(request) : request.fail(this.#lookupError)));
   }
 
   /** Resolves once the host has addresses, or a lookup has failed. */
-  async resolved(): Promise<void> {
+  async waitForAddresses(): Promise<void> {
     if (this.addresses.length > 0) return;
-    this.refresh(FRESH_MS);
+    this.refresh(LOOKUP_INTERVAL_MIN_MS);
     await this.#lookup;
   }
 
@@ -61,7 +61,7 @@ export class Host implements AddressListener {
       .then((ips) => this.#update(ips))
       .catch((error) => {
         // The known addresses stay: their nodes may still be there.
-        this.#lookupProblem = describe(error);
+        this.#lookupError = describeError(error);
       })
       .then(() => {
         this.#lookedUpAt = monotonic();
@@ -77,18 +77,18 @@ export class Host implements AddressListener {
     return address === this.addresses[0] && this.addresses.some((other) => other !== address && other.failedAt < 0);
   }
 
-  unreachable(request: Request, why: string): void {
+  unreachable(request: Request, detail: string): void {
     request.unreachableCount += 1;
     if (request.unreachableCount < this.addresses.length && !request.isLongPoll) this.send(request);
-    else request.fail(why);
+    else request.fail(detail);
   }
 
   failed(address: Address): void {
-    const at = this.addresses.indexOf(address);
-    if (at < 0) return;
+    const index = this.addresses.indexOf(address);
+    if (index < 0) return;
     this.addresses = [...this.addresses.filter((other) => other !== address), address];
-    this.refresh(FRESH_MS);
-    if (at === 0) this.#listener.failed(this);
+    this.refresh(LOOKUP_INTERVAL_MIN_MS);
+    if (index === 0) this.#listener.failed(this);
   }
 
   reportedRole(address: Address): void {

@@ -1,24 +1,24 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { isTimeout, onAbort } from "./aborted.js";
+import { isTimeout, onAbort } from "./abort.js";
+import { Actors } from "./actors.js";
 import { Clock } from "./clock.js";
-import { errorOf } from "./end.js";
 import { Hold } from "./hold.js";
-import { Keeper, type Shared, startingSlots } from "./keeper.js";
+import { createIdentity, type Identity } from "./identity.js";
 import { Lock } from "./lock.js";
-import { type Machine, thisMachine } from "./machine.js";
-import { Notices } from "./notices.js";
+import { type LockOptions, namesOf, toHoldSpec, type WaitingOptions, type Wanted } from "./lock-options.js";
 import { PendingReleases } from "./pending-releases.js";
-import { type LocksOptions, type Settings, settings } from "./settings.js";
-import { Tasks } from "./tasks.js";
+import { createStartSlots, Renewer, type RenewerContext } from "./renewer.js";
+import { type LocksOptions, resolveSettings, type Settings } from "./settings.js";
+import { errorForState } from "./state-error.js";
 import { Transport } from "./transport.js";
-import { type LockOptions, namesOf, type WaitingOptions, type Wanted, wish } from "./wanted.js";
+import { WaitReporter } from "./wait-reporter.js";
 
 /** The parts of a client that are created at its first use. */
-interface Parts extends Shared {
+interface Components extends RenewerContext {
   readonly settings: Settings;
-  readonly machine: Machine;
-  readonly tasks: Tasks;
+  readonly identity: Identity;
+  readonly actors: Actors;
 }
 
 /** A Leasehold client. The API follows `navigator.locks`. Omitted options come from the environment. */
@@ -26,12 +26,12 @@ export class Locks implements AsyncDisposable {
   readonly #onWait: LocksOptions["onWait"];
   readonly #releases = new PendingReleases();
   readonly #settings: Settings | undefined;
-  #parts: Parts | undefined;
-  #setup: Promise<Parts> | undefined;
+  #components: Components | undefined;
+  #setup: Promise<Components> | undefined;
 
   /** A string is short for `{ nodes }`. */
   constructor(options?: LocksOptions | string) {
-    this.#settings = options === undefined ? undefined : settings(typeof options === "string" ? { nodes: options } : options);
+    this.#settings = options === undefined ? undefined : resolveSettings(typeof options === "string" ? { nodes: options } : options);
     this.#onWait = typeof options === "object" ? options.onWait : undefined;
   }
 
@@ -45,9 +45,9 @@ export class Locks implements AsyncDisposable {
   async request<T>(
     locks: Wanted | readonly Wanted[],
     optionsOrWork: LockOptions | ((lock: Lock) => T),
-    lastWork?: (lock: Lock) => T,
+    trailingWork?: (lock: Lock) => T,
   ): Promise<Awaited<T>> {
-    const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, lastWork];
+    const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, trailingWork];
     if (typeof work !== "function") throw new TypeError("request: missing the callback to run while the lock is held");
     const lock = await this.acquire(locks, options);
     // Only with `ifAvailable`, for which `work` takes null.
@@ -56,7 +56,7 @@ export class Locks implements AsyncDisposable {
     try {
       result = await work(lock);
     } catch (error) {
-      throw lock.explain(error);
+      throw lock.translateError(error);
     } finally {
       await lock.release();
     }
@@ -75,25 +75,25 @@ export class Locks implements AsyncDisposable {
     if (signal && !("aborted" in signal)) throw new TypeError("signal: expected an AbortSignal; pass `controller.signal`");
     signal?.throwIfAborted();
     const names = namesOf(locks);
-    const parts = this.#parts ?? (await this.#setUp());
+    const components = this.#components ?? (await this.#setUp());
     for (;;) {
       while (this.#releases.blocker(names, options.actor)) await this.#releases.wait(names, options);
       if (!isTimeout(signal)) signal?.throwIfAborted();
-      const keeper = begin(locks, names, options, parts);
-      const forget = signal && onAbort(signal, () => (isTimeout(signal) ? keeper.timeOut() : keeper.cancel()));
-      if (signal?.aborted) keeper.timeOut();
-      const state = await keeper.settled;
-      forget?.();
-      const isResult = state.is === "held" || state.is === "refused";
-      if (signal?.aborted && state.is !== "failed" && !(isResult && isTimeout(signal))) {
-        keeper.cancel();
+      const renewer = startHold(locks, names, options, components);
+      const unsubscribe = signal && onAbort(signal, () => (isTimeout(signal) ? renewer.timeOut() : renewer.cancel()));
+      if (signal?.aborted) renewer.timeOut();
+      const state = await renewer.settled;
+      unsubscribe?.();
+      const isResult = state.kind === "held" || state.kind === "refused";
+      if (signal?.aborted && state.kind !== "failed" && !(isResult && isTimeout(signal))) {
+        renewer.cancel();
         throw signal.reason;
       }
-      if (state.is === "held") return new Lock(keeper, state.grants, parts.clock, this.#releases, options);
-      if (state.is === "refused" && state.reason === "held") return null;
+      if (state.kind === "held") return new Lock(renewer, state.grants, components.clock, this.#releases, options);
+      if (state.kind === "refused" && state.reason === "held") return null;
       // The queue position has expired, for example while the machine was suspended. The request is queued again.
-      const isAway = state.is === "lost" && (state.reason === "expired" || state.reason === "unknown");
-      if (!isAway) throw errorOf(state, names, keeper.problem);
+      const hasLeftQueue = state.kind === "lost" && (state.reason === "expired" || state.reason === "unknown");
+      if (!hasLeftQueue) throw errorForState(state, names, renewer.failure);
     }
   }
 
@@ -103,7 +103,7 @@ export class Locks implements AsyncDisposable {
    */
   async close(): Promise<void> {
     await this.#releases.flush();
-    this.#parts?.transport.disconnect();
+    this.#components?.transport.disconnect();
   }
 
   /** Calls {@link close} at the end of an `await using` block. */
@@ -112,33 +112,33 @@ export class Locks implements AsyncDisposable {
   }
 
   /** A failure is not remembered, because a missing file may appear later. */
-  async #setUp(): Promise<Parts> {
-    this.#setup ??= createParts(this.#settings ?? settings({}), this.#onWait).finally(() => {
+  async #setUp(): Promise<Components> {
+    this.#setup ??= createComponents(this.#settings ?? resolveSettings({}), this.#onWait).finally(() => {
       this.#setup = undefined;
     });
-    const parts = await this.#setup;
-    this.#parts ??= parts;
-    return this.#parts;
+    const components = await this.#setup;
+    this.#components ??= components;
+    return this.#components;
   }
 }
 
-async function createParts(settings: Settings, onWait: LocksOptions["onWait"]): Promise<Parts> {
-  const [machine, transport] = await Promise.all([thisMachine(), Transport.create(settings)]);
-  const tasks = new Tasks(machine.client, machine.randomId);
-  const notices = new Notices(transport, settings.namespace, onWait);
-  return { settings, machine, tasks, transport, notices, clock: new Clock(), starting: startingSlots(transport) };
+async function createComponents(settings: Settings, onWait: LocksOptions["onWait"]): Promise<Components> {
+  const [identity, transport] = await Promise.all([createIdentity(), Transport.create(settings)]);
+  const actors = new Actors(identity.client, identity.randomId);
+  const waitReporter = new WaitReporter(transport, settings.namespace, onWait);
+  return { settings, identity, actors, transport, waitReporter, clock: new Clock(), startSlots: createStartSlots(transport) };
 }
 
-function begin(locks: Wanted | readonly Wanted[], names: readonly string[], options: LockOptions, parts: Parts): Keeper {
-  const { machine, tasks, clock } = parts;
-  const { nodes, namespace, owner = machine.owner } = parts.settings;
+function startHold(locks: Wanted | readonly Wanted[], names: readonly string[], options: LockOptions, components: Components): Renewer {
+  const { identity, actors, clock } = components;
+  const { nodes, namespace, owner = identity.owner } = components.settings;
   const { actor } = options;
-  const client = actor === undefined ? machine.client : tasks.clientOf(actor);
-  const wanted = wish(locks, options, { id: machine.randomId(), client, namespace, owner });
+  const client = actor === undefined ? identity.client : actors.clientOf(actor);
+  const spec = toHoldSpec(locks, options, { id: identity.randomId(), client, namespace, owner });
   const now = clock.now();
-  const keeper = new Keeper(new Hold(wanted, nodes.length, now), names, parts, now);
-  if (actor !== undefined) tasks.add(actor, keeper);
-  return keeper;
+  const renewer = new Renewer(new Hold(spec, nodes.length, now), names, components, now);
+  if (actor !== undefined) actors.add(actor, renewer);
+  return renewer;
 }
 
 /** The default client, configured from the environment. */

@@ -1,4 +1,4 @@
-import type { Answer } from "./reply.js";
+import type { RawResponse } from "./reply.js";
 
 export const SUBPROTOCOL = "leasehold.v1";
 
@@ -19,14 +19,14 @@ export type CloseCause = "unreachable" | "rejected" | "unauthorized" | "malforme
 export interface SocketListener {
   message(text: string): void;
   /** May be called more than once. The first call has the cause. */
-  closed(cause: CloseCause, why: string): void;
+  closed(cause: CloseCause, detail: string): void;
 }
 
 export interface Socket {
   /** Whether a connection attempt is pending, which keeps the process alive regardless of {@link keepProcessAlive}. */
   readonly isConnecting: boolean;
   send(text: string): void;
-  keepProcessAlive(isNeeded: boolean): void;
+  keepProcessAlive(keepAlive: boolean): void;
   close(): void;
 }
 
@@ -37,7 +37,7 @@ export interface Network {
   /** Returns the IP addresses of a host name. Absent if the runtime does not let the client choose one. */
   readonly resolve?: (name: string) => Promise<readonly string[]>;
   /** Sends a plain request. `done` receives the response or the reason for a failure. Returns a function that cancels it. */
-  post(target: Target, call: Call, body: string, token: string | undefined, done: (result: Answer | string) => void): () => void;
+  post(target: Target, call: Call, body: string, token: string | undefined, done: (result: RawResponse | string) => void): () => void;
   open(target: Target, token: string | undefined, listener: SocketListener): Socket;
   /** Calls `flush` once the code that is ready to run has made its requests. */
   defer(flush: () => void): void;
@@ -50,7 +50,7 @@ export function headersFor(token: string | undefined): Record<string, string> {
 }
 
 /** `fetch` has one message for all failures, so its cause is preferred. */
-export function describe(error: unknown): string {
+export function describeError(error: unknown): string {
   const { cause, code, message } = error as { cause?: { code?: string; message?: string }; code?: string; message?: string };
   if (code === "EPROTO") return "TLS handshake failed; if this node does not use TLS, use an http:// address";
   return cause?.message || cause?.code || message || String(error);

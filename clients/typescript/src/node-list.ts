@@ -1,22 +1,24 @@
-export const PORT = 7402;
-const HAS_USER = "has a user name or password; remove it, and use the token option or LEASEHOLD_TOKEN";
+export const DEFAULT_PORT = 7402;
+const CREDENTIALS_ERROR = "has a user name or password; remove it, and use the token option or LEASEHOLD_TOKEN";
 
 /** Parses a list of nodes into base URLs without a trailing slash. `usesTls` applies to entries without a scheme. */
 export function parseNodes(list: string, usesTls: boolean): string[] {
   const entries = list.split(/[,;\s]+/).map((entry) => entry.replace(/^["']+|["']+$/g, ""));
-  const nodes = entries.flatMap((entry, at) => (entry ? baseUrl(entry, usesTls, (problem) => error(entries.slice(at), problem)) : []));
-  if (nodes.length === 0) throw new TypeError(`nodes: must not be empty; expected an address such as "127.0.0.1:${PORT}"`);
+  const nodes = entries.flatMap((entry, index) =>
+    entry ? toBaseUrl(entry, usesTls, (failure) => invalidEntryError(entries.slice(index), failure)) : [],
+  );
+  if (nodes.length === 0) throw new TypeError(`nodes: must not be empty; expected an address such as "127.0.0.1:${DEFAULT_PORT}"`);
   return nodes;
 }
 
 /** Describes the first of these entries. A password may contain separators, so nothing before the last "@" is shown. */
-function error(entries: readonly string[], problem: string): Error {
-  const withUser = entries.filter((entry) => entry.includes("@")).at(-1);
-  const shown = (withUser ?? entries[0] ?? "").replace(/^.*@/, "").replace(/([?#]).*/, "$1…");
-  return new TypeError(`nodes: ${JSON.stringify(shown)} ${withUser === undefined ? problem : HAS_USER}`);
+function invalidEntryError(entries: readonly string[], failure: string): Error {
+  const withCredentials = entries.filter((entry) => entry.includes("@")).at(-1);
+  const redacted = (withCredentials ?? entries[0] ?? "").replace(/^.*@/, "").replace(/([?#]).*/, "$1…");
+  return new TypeError(`nodes: ${JSON.stringify(redacted)} ${withCredentials === undefined ? failure : CREDENTIALS_ERROR}`);
 }
 
-function baseUrl(entry: string, usesTls: boolean, invalid: (problem: string) => Error): string {
+function toBaseUrl(entry: string, usesTls: boolean, invalid: (failure: string) => Error): string {
   const [, scheme, authority = ""] = /^(?:([a-z][a-z0-9+.-]*):\/\/)?([^/?#]*)/i.exec(entry) ?? [];
   if (scheme !== undefined && !/^https?$/i.test(scheme)) throw invalid("has an unsupported scheme; use http:// or https://");
   if (/[?#]/.test(entry)) throw invalid("has a query or fragment; use host:port, optionally with a path");
@@ -30,7 +32,7 @@ function baseUrl(entry: string, usesTls: boolean, invalid: (problem: string) => 
   } catch {
     throw invalid("has no valid host; use host:port, [IPv6]:port, http://… or https://…");
   }
-  if (url.username !== "" || url.password !== "") throw invalid(HAS_USER);
-  if (scheme === undefined && port === undefined) url.port = String(PORT);
+  if (url.username !== "" || url.password !== "") throw invalid(CREDENTIALS_ERROR);
+  if (scheme === undefined && port === undefined) url.port = String(DEFAULT_PORT);
   return url.href.replace(/\/+$/, "");
 }

@@ -1,8 +1,8 @@
 import type { ClientRequest } from "node:http";
 import type { RequestOptions } from "node:https";
 
-import { builtin } from "./builtin.js";
-import { type Call, describe, headersFor, type Network, type Target } from "./network.js";
+import { importBuiltin } from "./builtin.js";
+import { type Call, describeError, headersFor, type Network, type Target } from "./network.js";
 import { NodeSocket } from "./node-socket.js";
 
 /** Firewalls drop idle connections silently. This is below all timeouts in common use. */
@@ -19,8 +19,14 @@ function flushAll(): void {
 }
 
 /** I/O through the modules of Node.js. Unlike `fetch`, they accept a CA, and the IP address to dial. */
-export async function nodeNetwork(ca: string | undefined): Promise<Network> {
-  const modules = [builtin("http"), builtin("https"), builtin("dns"), builtin("crypto"), builtin("timers")] as const;
+export async function createNodeNetwork(ca: string | undefined): Promise<Network> {
+  const modules = [
+    importBuiltin("http"),
+    importBuiltin("https"),
+    importBuiltin("dns"),
+    importBuiltin("crypto"),
+    importBuiltin("timers"),
+  ] as const;
   const [http, https, { lookup }, crypto, { setImmediate }] = await Promise.all(modules);
   const pool = { keepAlive: true, timeout: IDLE_MS, maxSockets: CONNECTIONS_MAX, maxFreeSockets: IDLE_CONNECTIONS_MAX };
   const [httpAgent, httpsAgent] = [new http.Agent(pool), new https.Agent(pool)];
@@ -60,11 +66,11 @@ export async function nodeNetwork(ca: string | undefined): Promise<Network> {
         request.on("response", (response) => {
           const parts: string[] = [];
           response.setEncoding("utf8").on("data", (part: string) => parts.push(part));
-          response.on("error", (error) => done(describe(error)));
+          response.on("error", (error) => done(describeError(error)));
           response.on("end", () => done({ status: response.statusCode ?? 0, text: parts.join("") }));
         });
         // The peer may have closed an idle connection just now, which is no failure of the node.
-        request.on("error", (error) => (request.reusedSocket && !isCancelled ? attempt() : done(describe(error))));
+        request.on("error", (error) => (request.reusedSocket && !isCancelled ? attempt() : done(describeError(error))));
         request.end(body);
       };
       attempt();

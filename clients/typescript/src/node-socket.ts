@@ -2,7 +2,7 @@ import type { ClientRequest } from "node:http";
 import type { Socket as TcpSocket } from "node:net";
 
 import { CLOSE, encodeFrame, FrameReader, PING, PONG, TEXT } from "./frames.js";
-import { describe, type Socket, type SocketListener, SUBPROTOCOL } from "./network.js";
+import { describeError, type Socket, type SocketListener, SUBPROTOCOL } from "./network.js";
 
 type Crypto = typeof import("node:crypto");
 
@@ -17,7 +17,7 @@ export class NodeSocket implements Socket {
   readonly #listener: SocketListener;
   #socket: TcpSocket | undefined;
   #isUpgraded = false;
-  #isNeeded = false;
+  #keepsProcessAlive = false;
 
   /** `start` begins a GET request with these headers. */
   constructor(start: (headers: Record<string, string>) => ClientRequest, crypto: Crypto, listener: SocketListener) {
@@ -34,17 +34,17 @@ export class NodeSocket implements Socket {
     });
     this.#upgrade.on("socket", (socket) => {
       this.#socket = socket;
-      this.keepProcessAlive(this.#isNeeded);
+      this.keepProcessAlive(this.#keepsProcessAlive);
       socket.once("encrypted" in socket ? "secureConnect" : "connect", () => {
         isConnected = true;
       });
     });
-    this.#upgrade.on("error", (error) => listener.closed(isConnected ? "closed" : "unreachable", describe(error)));
+    this.#upgrade.on("error", (error) => listener.closed(isConnected ? "closed" : "unreachable", describeError(error)));
     this.#upgrade.on("response", ({ statusCode }) =>
       listener.closed(statusCode === 401 ? "unauthorized" : "rejected", `HTTP ${statusCode}`),
     );
     this.#upgrade.on("upgrade", ({ headers }, socket, head) => {
-      socket.on("error", (error) => listener.closed("closed", describe(error)));
+      socket.on("error", (error) => listener.closed("closed", describeError(error)));
       const accept = crypto.createHash("sha1").update(`${key}${ACCEPT_SUFFIX}`).digest("base64");
       if (headers["sec-websocket-accept"] === accept) this.#read(socket, head);
       else listener.closed("rejected", "wrong Sec-WebSocket-Accept");
@@ -60,9 +60,9 @@ export class NodeSocket implements Socket {
     this.#write(TEXT, text);
   }
 
-  keepProcessAlive(isNeeded: boolean): void {
-    this.#isNeeded = isNeeded;
-    if (isNeeded) this.#socket?.ref();
+  keepProcessAlive(keepAlive: boolean): void {
+    this.#keepsProcessAlive = keepAlive;
+    if (keepAlive) this.#socket?.ref();
     else this.#socket?.unref();
   }
 
@@ -75,7 +75,7 @@ export class NodeSocket implements Socket {
 
   #read(socket: TcpSocket, head: Buffer): void {
     this.#isUpgraded = true;
-    const reader = new FrameReader((opcode, payload) => {
+    const createReader = new FrameReader((opcode, payload) => {
       if (opcode === TEXT) this.#listener.message(payload.toString());
       else if (opcode === PING) this.#write(PONG, payload);
       else if (opcode === CLOSE) {
@@ -84,7 +84,7 @@ export class NodeSocket implements Socket {
       }
     });
     const read = (chunk: Buffer) => {
-      if (!reader.read(chunk)) this.#listener.closed("malformed", "not a Leasehold response: invalid WebSocket frame");
+      if (!createReader.read(chunk)) this.#listener.closed("malformed", "not a Leasehold response: invalid WebSocket frame");
     };
     const closed = () => this.#listener.closed("closed", "connection closed");
     socket.setNoDelay(true).on("data", read).on("end", closed).on("close", closed);

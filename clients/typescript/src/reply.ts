@@ -11,7 +11,7 @@ export interface Grant {
 }
 
 /** A response: as text from a plain request, or already parsed from a WebSocket message. */
-export type Answer = { readonly status: number } & ({ readonly text: string } | { readonly body: unknown });
+export type RawResponse = { readonly status: number } & ({ readonly text: string } | { readonly body: unknown });
 
 /** What a node said. */
 export type Reply =
@@ -24,55 +24,56 @@ export type Reply =
   /** An error that every node would give. */
   | { readonly state: "failed"; readonly reason: string; readonly message: string }
   /** Nothing that counts: another node may do better. */
-  | { readonly state: "none"; readonly problem: string };
+  | { readonly state: "unusable"; readonly failure: string };
 
-const FINAL: ReadonlySet<number> = new Set([400, 401, 403, 405, 409, 413, 415, 429]);
+const NON_RETRYABLE_STATUSES: ReadonlySet<number> = new Set([400, 401, 403, 405, 409, 413, 415, 429]);
 const LOSS_REASONS: ReadonlySet<string> = new Set<LossReason>(["released", "expired", "forced", "cancelled", "lease_closed"]);
 /** Of a text that no node wrote. */
-const SHOWN_MAX = 200;
+const QUOTED_LENGTH_MAX = 200;
 /** Of many shared holders, only this many are named. */
 const OWNERS_MAX = 3;
 
 type Fields = Readonly<Record<string, unknown>>;
 
-export function read(answer: Answer): Reply {
-  const { status } = answer;
-  const body = bodyOf(answer);
-  const reply = status === 200 ? meant(body) : undefined;
+export function parseReply(response: RawResponse): Reply {
+  const { status } = response;
+  const body = bodyOf(response);
+  const reply = status === 200 ? parseSuccess(body) : undefined;
   if (reply !== undefined) return reply;
-  const reason = textOf(body, "reason");
-  const message = textOf(body, "message");
+  const reason = stringField(body, "reason");
+  const message = stringField(body, "message");
   // Without a reason, it is a proxy that said so.
-  if (FINAL.has(status) && reason) return { state: "failed", reason, message: message || reason };
-  const text = "text" in answer ? answer.text : (JSON.stringify(answer.body) ?? "");
-  return { state: "none", problem: `HTTP ${status}, ${message || `not a Leasehold response: ${shown(text)}`}` };
+  if (NON_RETRYABLE_STATUSES.has(status) && reason) return { state: "failed", reason, message: message || reason };
+  const text = "text" in response ? response.text : (JSON.stringify(response.body) ?? "");
+  return { state: "unusable", failure: `HTTP ${status}, ${message || `not a Leasehold response: ${quoteTruncated(text)}`}` };
 }
 
 /** The owners in a response of `/v1/lock`. Empty if there are none. */
-export function holdersOf(answer: Answer): string {
-  const owners = listOf(bodyOf(answer), "holders").map((holder) => textOf(holder, "owner"));
+export function formatHolders(response: RawResponse): string {
+  const owners = arrayField(bodyOf(response), "holders").map((holder) => stringField(holder, "owner"));
   return owners.slice(0, OWNERS_MAX).join(", ") + (owners.length > OWNERS_MAX ? " and others" : "");
 }
 
-function bodyOf(answer: Answer): Fields {
-  return "text" in answer ? parsed(answer.text) : fieldsOf(answer.body);
+function bodyOf(response: RawResponse): Fields {
+  return "text" in response ? parseFields(response.text) : asFields(response.body);
 }
 
-function meant(body: Fields): Reply | undefined {
+function parseSuccess(body: Fields): Reply | undefined {
   const { state, ttl_ms: ttlMs, released } = body;
-  const reason = textOf(body, "reason");
-  if (typeof released === "boolean") return { state: "ended", reason: released || !reason ? undefined : lossReason(reason) };
+  const reason = stringField(body, "reason");
+  if (typeof released === "boolean") return { state: "ended", reason: released || !reason ? undefined : parseLossReason(reason) };
   if (state === "held") {
-    const grants = listOf(body, "locks").map(grant);
+    const grants = arrayField(body, "locks").map(parseGrant);
     return typeof ttlMs === "number" && ttlMs > 0 && areGrants(grants) ? { state, ttlMs, grants } : undefined;
   }
   if (state === "waiting") return { state };
-  if (state === "lost") return { state, reason: lossReason(reason), note: textOf(body, "note") };
-  if (state === "refused") return { state, reason: reason === "deadlock" ? reason : "held", cycle: listOf(body, "cycle").map(step) };
+  if (state === "lost") return { state, reason: parseLossReason(reason), note: stringField(body, "note") };
+  if (state === "refused")
+    return { state, reason: reason === "deadlock" ? reason : "held", cycle: arrayField(body, "cycle").map(formatCycleEntry) };
   return undefined;
 }
 
-function grant(lock: Fields): Grant | undefined {
+function parseGrant(lock: Fields): Grant | undefined {
   const { name, mode, token } = lock;
   if (typeof name !== "string" || typeof token !== "string" || !/^\d+$/.test(token)) return undefined;
   return { name, mode: mode === "shared" || mode === "permits" ? mode : "exclusive", token: BigInt(token) };
@@ -83,37 +84,37 @@ function areGrants(grants: (Grant | undefined)[]): grants is [Grant, ...Grant[]]
 }
 
 /** One who waits in a cycle. Its actor stands behind the name of its process. */
-function step(waiter: Fields): string {
-  const actor = textOf(waiter, "actor").split("/").at(-1);
-  return `${textOf(waiter, "owner")}${actor && ` in ${actor}`} waits for ${textOf(waiter, "waits_for")}`;
+function formatCycleEntry(waiter: Fields): string {
+  const actor = stringField(waiter, "actor").split("/").at(-1);
+  return `${stringField(waiter, "owner")}${actor && ` in ${actor}`} waits for ${stringField(waiter, "waits_for")}`;
 }
 
-function lossReason(text: string): LossReason {
+function parseLossReason(text: string): LossReason {
   return LOSS_REASONS.has(text) ? (text as LossReason) : "unknown";
 }
 
-function textOf(fields: Fields, name: string): string {
+function stringField(fields: Fields, name: string): string {
   const value = fields[name];
   return typeof value === "string" ? value : "";
 }
 
-function listOf(fields: Fields, name: string): Fields[] {
+function arrayField(fields: Fields, name: string): Fields[] {
   const value = fields[name];
-  return Array.isArray(value) ? value.map(fieldsOf) : [];
+  return Array.isArray(value) ? value.map(asFields) : [];
 }
 
-export function fieldsOf(value: unknown): Fields {
+export function asFields(value: unknown): Fields {
   return typeof value === "object" && value !== null ? (value as Fields) : {};
 }
 
-export function parsed(text: string): Fields {
+export function parseFields(text: string): Fields {
   try {
-    return fieldsOf(JSON.parse(text));
+    return asFields(JSON.parse(text));
   } catch {
     return {};
   }
 }
 
-function shown(text: string): string {
-  return JSON.stringify(text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}…` : text);
+function quoteTruncated(text: string): string {
+  return JSON.stringify(text.length > QUOTED_LENGTH_MAX ? `${text.slice(0, QUOTED_LENGTH_MAX)}…` : text);
 }

@@ -1,13 +1,13 @@
 import type { Address } from "./address.js";
 import type { Connection } from "./connection.js";
 import type { Call } from "./network.js";
-import type { Answer } from "./reply.js";
+import type { RawResponse } from "./reply.js";
 
 /** Receives the outcome of a request: at most one, and none after {@link Request.cancel}. */
 export interface Sender {
-  responded(request: Request, answer: Answer): void;
+  responded(request: Request, response: RawResponse): void;
   /** `isInterruption`: the connection ended, but the node is not known to fail. */
-  failed(request: Request, why: string, isInterruption: boolean): void;
+  failed(request: Request, detail: string, isInterruption: boolean): void;
 }
 
 /** One request, and where it has been sent. */
@@ -39,16 +39,16 @@ export class Request {
     this.isLongPoll = isLongPoll;
   }
 
-  respond(answer: Answer): void {
+  respond(response: RawResponse): void {
     if (!this.isOpen) return;
     this.isOpen = false;
-    this.#sender.responded(this, answer);
+    this.#sender.responded(this, response);
   }
 
-  fail(why: string, isInterruption = false): void {
+  fail(detail: string, isInterruption = false): void {
     if (!this.isOpen) return;
     this.isOpen = false;
-    this.#sender.failed(this, why, isInterruption);
+    this.#sender.failed(this, detail, isInterruption);
   }
 
   cancel(): void {

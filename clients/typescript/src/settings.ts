@@ -1,4 +1,4 @@
-import { PORT, parseNodes } from "./node-list.js";
+import { DEFAULT_PORT, parseNodes } from "./node-list.js";
 
 /** Connection settings. All of them are optional. */
 export interface LocksOptions {
@@ -42,48 +42,48 @@ export interface Settings {
 }
 
 /** Reads the options; what they leave out comes from the environment. */
-export function settings(options: LocksOptions, variable: (name: string) => string | undefined = environment): Settings {
+export function resolveSettings(options: LocksOptions, variable: (name: string) => string | undefined = readEnvironment): Settings {
   const text = (given: string | undefined) => (given === undefined ? undefined : { text: given });
-  const inFile = (name: string) => {
+  const fileSource = (name: string) => {
     const file = variable(name);
     return file === undefined ? undefined : { file, variable: name };
   };
-  const ca = text(options.ca) ?? inFile("LEASEHOLD_TLS_CA");
+  const ca = text(options.ca) ?? fileSource("LEASEHOLD_TLS_CA");
   // `leasehold lock` tells its command the fencing token in the same variable.
-  const isAccess = variable("LEASEHOLD_TOKEN")?.startsWith("lht_");
-  const token = text(options.token) ?? inFile("LEASEHOLD_TOKEN_FILE") ?? text(isAccess ? variable("LEASEHOLD_TOKEN") : undefined);
-  const given = options.nodes ?? variable("LEASEHOLD_HTTP") ?? page() ?? `127.0.0.1:${PORT}`;
+  const isAccessToken = variable("LEASEHOLD_TOKEN")?.startsWith("lht_");
+  const token = text(options.token) ?? fileSource("LEASEHOLD_TOKEN_FILE") ?? text(isAccessToken ? variable("LEASEHOLD_TOKEN") : undefined);
+  const given = options.nodes ?? variable("LEASEHOLD_HTTP") ?? pageOrigin() ?? `127.0.0.1:${DEFAULT_PORT}`;
   if (typeof given !== "string" && !(Array.isArray(given) && given.every((text) => typeof text === "string"))) {
-    throw new TypeError(`nodes: ${JSON.stringify(given)} is not a string; expected an address such as "127.0.0.1:${PORT}"`);
+    throw new TypeError(`nodes: ${JSON.stringify(given)} is not a string; expected an address such as "127.0.0.1:${DEFAULT_PORT}"`);
   }
   const nodes = parseNodes(typeof given === "string" ? given : given.join(), ca !== undefined);
-  const open = nodes.find((node) => !keepsSecrets(node));
-  if (token !== undefined && open !== undefined) {
-    throw new TypeError(`nodes: refusing to send the token to ${open} unencrypted; use https://`);
+  const insecure = nodes.find((node) => !isSecureEndpoint(node));
+  if (token !== undefined && insecure !== undefined) {
+    throw new TypeError(`nodes: refusing to send the token to ${insecure} unencrypted; use https://`);
   }
   return { nodes, namespace: options.namespace ?? variable("LEASEHOLD_NAMESPACE"), token, ca, owner: options.owner };
 }
 
 /** Returns whether nobody can read on the way what is sent there. */
-function keepsSecrets(node: string): boolean {
+function isSecureEndpoint(node: string): boolean {
   const { protocol, hostname } = new URL(node);
   return protocol === "https:" || /^(localhost|.*\.localhost|127(\.\d+){3}|\[::1\])$/.test(hostname);
 }
 
 /** The address that this page came from, if this is one. */
-function page(): string | undefined {
+function pageOrigin(): string | undefined {
   const origin = (globalThis as { location?: { origin?: string } }).location?.origin;
   return origin?.startsWith("http") ? origin : undefined;
 }
 
-export function unquoted(text: string): string {
+export function trimQuotes(text: string): string {
   return text.replace(/^["'\s]+|["'\s]+$/g, "");
 }
 
 /** A variable of the environment, without blanks and quotes around it: not every program removes them. */
-function environment(name: string): string | undefined {
+function readEnvironment(name: string): string | undefined {
   try {
-    return unquoted(globalThis.process?.env?.[name] ?? "") || undefined;
+    return trimQuotes(globalThis.process?.env?.[name] ?? "") || undefined;
   } catch {
     // Deno was started without --allow-env.
     return undefined;

@@ -2,17 +2,17 @@
  * Returns a controller whose signal calls `look` before it says whether it is aborted. So code that runs without a break
  * hears of what the clock has ended, although no event and no timer gets through to it.
  */
-export function watchful(look: () => void): AbortController {
+export function createCheckingController(check: () => void): AbortController {
   const controller = new AbortController();
   const { signal } = controller;
-  const own = (name: "aborted" | "reason") => ({
+  const checkedProperty = (name: "aborted" | "reason") => ({
     configurable: true,
     get: () => {
-      look();
+      check();
       return Reflect.get(AbortSignal.prototype, name, signal);
     },
   });
-  Object.defineProperties(signal, { aborted: own("aborted"), reason: own("reason") });
+  Object.defineProperties(signal, { aborted: checkedProperty("aborted"), reason: checkedProperty("reason") });
   signal.throwIfAborted = () => {
     if (signal.aborted) throw signal.reason;
   };

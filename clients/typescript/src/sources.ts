@@ -1,10 +1,10 @@
-import { builtin } from "./builtin.js";
+import { importBuiltin } from "./builtin.js";
 import type { Source } from "./settings.js";
 
 /** Returns a function that reads the current text of a source, or throws a `TypeError`. */
-export async function reader(source: Source): Promise<() => string> {
+export async function createReader(source: Source): Promise<() => string> {
   if ("text" in source) return () => source.text;
-  const { readFileSync } = await builtin("fs");
+  const { readFileSync } = await importBuiltin("fs");
   return () => {
     try {
       return decode(readFileSync(source.file));

@@ -2,44 +2,44 @@ import { AccessToken } from "./access-token.js";
 import type { Address } from "./address.js";
 import { Host, type HostListener } from "./host.js";
 import type { Network } from "./network.js";
-import { nodeNetwork } from "./node-network.js";
+import { createNodeNetwork } from "./node-network.js";
 import type { Request } from "./request.js";
 import { clearTimeout, IS_NODE, monotonic, setBackgroundTimeout, type Timer } from "./runtime.js";
 import type { Settings } from "./settings.js";
-import { reader } from "./sources.js";
-import { webNetwork } from "./web-network.js";
+import { createReader } from "./sources.js";
+import { createWebNetwork } from "./web-network.js";
 
 /** Names are looked up before they are needed, and again after this time. */
 const LOOKUP_AGE_MAX_MS = 60_000;
 /** The pause between two searches for the leader doubles within these bounds. */
-const [SEARCH_PAUSE_MIN_MS, SEARCH_PAUSE_MAX_MS] = [1_000, 30_000];
+const [SEARCH_BACKOFF_MIN_MS, SEARCH_BACKOFF_MAX_MS] = [1_000, 30_000];
 /** For this long after a failure, an address is not chosen as the leader: an isolated leader still reports that role. */
-const DISTRUST_MS = 3_000;
+const LEADER_COOLDOWN_MS = 3_000;
 
 /** The nodes of one client. It chooses the node for new holds, which is the leader if one can be found. */
 export class Transport implements HostListener {
   readonly hosts: readonly Host[];
   /** The index of the host at which new holds start. */
-  first: number;
+  preferred: number;
   #refreshAt = 0;
   #searchTimer: Timer | undefined;
-  #searchPauseMs = SEARCH_PAUSE_MIN_MS;
+  #searchBackoffMs = SEARCH_BACKOFF_MIN_MS;
 
   /** Rejects if the CA file or the token file cannot be used. */
   static async create({ nodes, ca, token }: Settings): Promise<Transport> {
-    const accessToken = new AccessToken(token && (await reader(token)));
-    const network = ca === undefined && !IS_NODE ? webNetwork() : await nodeNetwork(ca && (await reader(ca))());
+    const accessToken = new AccessToken(token && (await createReader(token)));
+    const network = ca === undefined && !IS_NODE ? createWebNetwork() : await createNodeNetwork(ca && (await createReader(ca))());
     return new Transport(nodes, network, accessToken);
   }
 
   constructor(nodes: readonly string[], network: Network, token: AccessToken) {
     this.hosts = nodes.map((url) => new Host(url, network, token, this));
-    this.first = Math.floor(Math.random() * nodes.length);
+    this.preferred = Math.floor(Math.random() * nodes.length);
   }
 
   /** The address at which new holds start. */
   get current(): Address | undefined {
-    return this.addressOf(this.first);
+    return this.addressOf(this.preferred);
   }
 
   addressOf(node: number): Address | undefined {
@@ -61,17 +61,17 @@ export class Transport implements HostListener {
   }
 
   failed(host: Host): void {
-    if (host !== this.hosts[this.first]) return;
-    this.first = (this.first + 1) % this.hosts.length;
+    if (host !== this.hosts[this.preferred]) return;
+    this.preferred = (this.preferred + 1) % this.hosts.length;
     this.#resetSearch();
     // The next address may be connected already, and would not report its role again.
-    this.#searchTimer ??= setBackgroundTimeout(this.#search, SEARCH_PAUSE_MIN_MS);
+    this.#searchTimer ??= setBackgroundTimeout(this.#search, SEARCH_BACKOFF_MIN_MS);
   }
 
   reportedRole(host: Host, address: Address): void {
-    const isTrusted = monotonic() >= address.failedAt + DISTRUST_MS;
+    const isTrusted = monotonic() >= address.failedAt + LEADER_COOLDOWN_MS;
     if (address.isLeader && isTrusted && !this.current?.isLeader) {
-      this.first = this.hosts.indexOf(host);
+      this.preferred = this.hosts.indexOf(host);
       host.prefer(address);
     }
     if (address !== this.current) address.closeIfIdle();
@@ -84,33 +84,33 @@ export class Transport implements HostListener {
   /** Probes the other addresses for as long as the current one is a follower. */
   readonly #search = (): void => {
     this.#searchTimer = undefined;
-    if (!this.#isAtFollower) {
-      this.#searchPauseMs = SEARCH_PAUSE_MIN_MS;
+    if (!this.#isConnectedToFollower) {
+      this.#searchBackoffMs = SEARCH_BACKOFF_MIN_MS;
       return;
     }
-    this.#searchTimer = setBackgroundTimeout(this.#search, this.#searchPauseMs);
-    this.#searchPauseMs = Math.min(2 * this.#searchPauseMs, SEARCH_PAUSE_MAX_MS);
-    for (const host of this.hosts) void host.resolved().then(() => this.#probe(host));
+    this.#searchTimer = setBackgroundTimeout(this.#search, this.#searchBackoffMs);
+    this.#searchBackoffMs = Math.min(2 * this.#searchBackoffMs, SEARCH_BACKOFF_MAX_MS);
+    for (const host of this.hosts) void host.waitForAddresses().then(() => this.#probe(host));
   };
 
-  get #isAtFollower(): boolean {
+  get #isConnectedToFollower(): boolean {
     const { current } = this;
     return current?.isConnected === true && !current.isLeader;
   }
 
   #probe(host: Host): void {
     for (const address of host.addresses) {
-      if (!this.#isAtFollower || address === this.current) continue;
+      if (!this.#isConnectedToFollower || address === this.current) continue;
       if (address.isLeader && !address.isIdle) this.reportedRole(host, address);
       else address.probe();
     }
   }
 
   #resetSearch(): void {
-    if (this.#searchPauseMs > 2 * SEARCH_PAUSE_MIN_MS) {
+    if (this.#searchBackoffMs > 2 * SEARCH_BACKOFF_MIN_MS) {
       clearTimeout(this.#searchTimer);
-      this.#searchTimer = setBackgroundTimeout(this.#search, SEARCH_PAUSE_MIN_MS);
+      this.#searchTimer = setBackgroundTimeout(this.#search, SEARCH_BACKOFF_MIN_MS);
     }
-    this.#searchPauseMs = SEARCH_PAUSE_MIN_MS;
+    this.#searchBackoffMs = SEARCH_BACKOFF_MIN_MS;
   }
 }

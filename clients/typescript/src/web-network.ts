@@ -1,23 +1,23 @@
-import { describe, headersFor, type Network, type Socket, type SocketListener, SUBPROTOCOL, type Target } from "./network.js";
+import { describeError, headersFor, type Network, type Socket, type SocketListener, SUBPROTOCOL, type Target } from "./network.js";
 import { IS_PAGE } from "./runtime.js";
 
 /** In Deno and Bun, an open `WebSocket` keeps the process alive. */
-const IS_PROCESS = !IS_PAGE && ("Deno" in globalThis || "Bun" in globalThis);
+const SOCKET_KEEPS_PROCESS_ALIVE = !IS_PAGE && ("Deno" in globalThis || "Bun" in globalThis);
 const POLICY_VIOLATION = 1008;
 
 /** I/O through the globals `fetch` and `WebSocket`. */
-export function webNetwork(): Network {
+export function createWebNetwork(): Network {
   const encoder = new TextEncoder();
-  const always = { method: "POST", redirect: "error", credentials: "omit", cache: "no-store" } as const;
+  const commonOptions = { method: "POST", redirect: "error", credentials: "omit", cache: "no-store" } as const;
   return {
-    idleMs: IS_PROCESS ? 250 : 15_000,
+    idleMs: SOCKET_KEEPS_PROCESS_ALIVE ? 250 : 15_000,
     post({ url }, call, body, token, done) {
       const cancel = new AbortController();
       const headers = { "content-type": "application/json", ...headersFor(token) };
       // With `keepalive`, a release is sent even if the page closes.
-      void fetch(`${url}/v1/${call}`, { ...always, headers, body, signal: cancel.signal, keepalive: call === "release" })
+      void fetch(`${url}/v1/${call}`, { ...commonOptions, headers, body, signal: cancel.signal, keepalive: call === "release" })
         .then(async (response) => ({ status: response.status, text: await response.text() }))
-        .then(done, (error) => done(describe(error)));
+        .then(done, (error) => done(describeError(error)));
       return () => cancel.abort();
     },
     open,
@@ -46,7 +46,7 @@ function open({ url }: Target, token: string | undefined, listener: SocketListen
   }
   return {
     get isConnecting() {
-      return IS_PROCESS && socket?.readyState === 0;
+      return SOCKET_KEEPS_PROCESS_ALIVE && socket?.readyState === 0;
     },
     send: (text) => socket?.send(text),
     keepProcessAlive() {},

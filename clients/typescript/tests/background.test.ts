@@ -6,10 +6,10 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 
 import { Locks } from "../src/index.js";
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
 /** The built client, relative to the compiled tests. */
-const CLIENT = new URL("../../dist/esm/index.js", import.meta.url);
+const CLIENT_URL = new URL("../../dist/esm/index.js", import.meta.url);
 
 test("only acquires of the same lock or actor wait for a background release", async () => {
   await using cluster = await FakeCluster.start(1);
@@ -32,11 +32,11 @@ test("only acquires of the same lock or actor wait for a background release", as
   assert([...cluster.holds.values()].every(({ reason }) => reason === "released"));
 });
 
-test("an acquire behind a release that finds no node fails as unreachable", async () => {
+test("an acquire fails as unreachable if a pending release cannot reach a node", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
   const lock = await locks.acquire("orders", { ttlMs: 3_600_000 });
-  await cluster.nodes[0]?.end();
+  await cluster.nodes[0]?.stop();
   lock.releaseInBackground();
   await assert.rejects(locks.acquire("orders", { ifAvailable: true }), { reason: "unreachable", message: /earlier release/ });
 });
@@ -48,16 +48,16 @@ test("a background release keeps the lock for atLeastMs", async () => {
   await locks.request("report", { atLeastMs: 3_600_000, signal: stop.signal }, (lock) => lock.releaseInBackground());
   assert.equal(await locks.acquire("report", { ifAvailable: true }), null);
   stop.abort();
-  await cluster.until(() => cluster.holder("report") === undefined);
+  await cluster.waitUntil(() => cluster.holder("report") === undefined);
 });
 
 for (const ending of ["", "process.exit()"]) {
   test(`a background release is sent before ${ending || "a normal exit"}`, async () => {
     await using cluster = await FakeCluster.start(1);
-    const program = `import { locks } from "${CLIENT}"; (await locks.acquire("orders")).releaseInBackground(); ${ending}`;
+    const program = `import { locks } from "${CLIENT_URL}"; (await locks.acquire("orders")).releaseInBackground(); ${ending}`;
     const env = { ...process.env, LEASEHOLD_HTTP: cluster.addresses.join() };
     await promisify(execFile)(process.execPath, ["--input-type=module", "-e", program], { env });
-    await cluster.until(() => cluster.holder("orders") === undefined);
+    await cluster.waitUntil(() => cluster.holder("orders") === undefined);
     assert.equal([...cluster.holds.values()][0]?.reason, "released");
   });
 }

@@ -3,31 +3,31 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { Browser, chromium } from "./browser.js";
-import { FakeCluster } from "./cluster.js";
+import { Browser, findChromium } from "./browser.js";
+import { FakeCluster } from "./fake-cluster.js";
 
-const TAKE = "locks.acquire('orders').then((taken) => { globalThis.lock = taken; return String(taken.token); })";
-const program = chromium();
+const ACQUIRE_SCRIPT = "locks.acquire('orders').then((taken) => { globalThis.lock = taken; return String(taken.token); })";
+const program = findChromium();
 
-test("tabs of a browser share a lock", { skip: program ? false : "there is no chromium" }, async (context) => {
+test("locks work across browser tabs", { skip: program ? false : "Chromium is not installed" }, async (context) => {
   await using cluster = await FakeCluster.start(1);
   await using browser = new Browser(program ?? "");
   const url = `http://${cluster.addresses[0]}/`;
 
-  await context.test("the second tab has it after the first", async () => {
+  await context.test("the second tab acquires the lock after the first releases it", async () => {
     const [first, second] = [await browser.open(url), await browser.open(url)];
-    assert.equal(await first.run(TAKE), "1");
-    const waiting = second.run(TAKE);
-    await cluster.until(() => cluster.holds.size === 2);
+    assert.equal(await first.run(ACQUIRE_SCRIPT), "1");
+    const waiting = second.run(ACQUIRE_SCRIPT);
+    await cluster.waitUntil(() => cluster.holds.size === 2);
     await first.run("lock.release()");
     assert.equal(await waiting, "2");
     await second.run("lock.release()");
   });
 
-  await context.test("a page that is closed gives it back", async () => {
+  await context.test("closing a page releases its lock", async () => {
     const [first, second] = [await browser.open(url), await browser.open(url)];
-    const token = await first.run(TAKE);
-    const waiting = second.run(TAKE);
+    const token = await first.run(ACQUIRE_SCRIPT);
+    const waiting = second.run(ACQUIRE_SCRIPT);
     await first.close();
     await waiting;
     const hold = [...cluster.holds.values()].find((each) => each.token === token);
@@ -52,11 +52,11 @@ test("tabs of a browser share a lock", { skip: program ? false : "there is no ch
     for (const node of cluster.nodes) node.upgrade = "accepts";
   });
 
-  await context.test("a tab that was frozen for too long has lost it", async () => {
+  await context.test("a tab that is frozen past the TTL loses its lock", async () => {
     const [first, second] = [await browser.open(url), await browser.open(url)];
-    await first.run(TAKE.replace("'orders'", "'orders', { ttlMs: 500 }"));
+    await first.run(ACQUIRE_SCRIPT.replace("'orders'", "'orders', { ttlMs: 500 }"));
     await first.call("Page.setWebLifecycleState", { state: "frozen" });
-    await second.run(TAKE);
+    await second.run(ACQUIRE_SCRIPT);
     await first.call("Page.setWebLifecycleState", { state: "active" });
     assert.equal(await first.run("lock.signal.aborted && lock.signal.reason.reason"), "expired");
     await second.run("lock.release()");

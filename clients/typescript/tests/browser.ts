@@ -14,7 +14,7 @@ interface Message {
 }
 
 /** Returns the path of Chromium, if there is one. */
-export function chromium(): string | undefined {
+export function findChromium(): string | undefined {
   try {
     return process.env.LEASEHOLD_CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
   } catch {
@@ -46,8 +46,8 @@ export class Browser {
     ];
     this.#process = spawn(program, [...flags, "about:blank"], { stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
     let rest = "";
-    const said = this.#process.stdio[4] as Readable;
-    said.setEncoding("utf8").on("data", (text: string) => {
+    const output = this.#process.stdio[4] as Readable;
+    output.setEncoding("utf8").on("data", (text: string) => {
       const messages = (rest + text).split("\0");
       rest = messages.pop() ?? "";
       for (const message of messages.map((each) => JSON.parse(each) as Message)) this.#calls[message.id ?? -1]?.(message);
@@ -93,9 +93,9 @@ export class Tab {
   /** Returns what the script comes to, as JSON. */
   async run<T>(expression: string): Promise<T> {
     const params = { expression, awaitPromise: true, returnByValue: true };
-    const ran = await this.call<{ result: { value: T }; exceptionDetails?: object }>("Runtime.evaluate", params);
-    if (ran.exceptionDetails) throw new Error(JSON.stringify(ran.exceptionDetails));
-    return ran.result.value;
+    const evaluation = await this.call<{ result: { value: T }; exceptionDetails?: object }>("Runtime.evaluate", params);
+    if (evaluation.exceptionDetails) throw new Error(JSON.stringify(evaluation.exceptionDetails));
+    return evaluation.result.value;
   }
 
   call<T>(method: string, params = {}): Promise<T> {

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { Locks } from "../src/index.js";
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
-test("concurrent requests share messages of at most 64 KiB, and a larger request is a plain one", async () => {
+test("requests are batched up to 64 KiB, and larger ones use plain HTTP", async () => {
   await using cluster = await FakeCluster.start(1);
   const [node] = cluster.nodes;
   assert(node);
@@ -20,7 +20,7 @@ test("concurrent requests share messages of at most 64 KiB, and a larger request
   assert.notEqual(node.plainRequests, 0);
 });
 
-test("a name with a lone surrogate stays off the shared connection", async () => {
+test("a name with a lone surrogate is sent over plain HTTP", async () => {
   await using cluster = await FakeCluster.start(1);
   await new Locks({ nodes: cluster.addresses }).request("😀".slice(0, 1), () => {});
   assert.notEqual(cluster.nodes[0]?.plainRequests, 0);
@@ -41,9 +41,9 @@ test("a held lock moves to the leader, and the other connections close", async (
   await using cluster = await FakeCluster.start(3);
   for (const node of cluster.nodes) node.isLeader = false;
   await using lock = await new Locks({ nodes: cluster.addresses }).acquire("orders", { ttlMs: 12_000 });
-  const leader = cluster.nodes.find(({ asked }) => asked.length === 0);
+  const leader = cluster.nodes.find(({ requests }) => requests.length === 0);
   assert(leader);
   leader.isLeader = true;
-  await cluster.until(() => leader.asked.length > 0 && cluster.nodes.every((node) => node === leader || node.webSockets.size === 0));
+  await cluster.waitUntil(() => leader.requests.length > 0 && cluster.nodes.every((node) => node === leader || node.webSockets.size === 0));
   lock.check();
 });

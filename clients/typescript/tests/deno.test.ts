@@ -5,13 +5,13 @@ import { execFile, execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { promisify } from "node:util";
 
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
 /** From the place where the compiled tests are. */
-const CLIENT = new URL("../../dist/esm/index.js", import.meta.url);
-const SCRIPT = `import { locks } from "${CLIENT}"; await locks.request("orders", (lock) => console.log(lock.token));`;
+const CLIENT_URL = new URL("../../dist/esm/index.js", import.meta.url);
+const SCRIPT = `import { locks } from "${CLIENT_URL}"; await locks.request("orders", (lock) => console.log(lock.token));`;
 
-function isThere(): boolean {
+function isDenoInstalled(): boolean {
   try {
     return execFileSync("deno", ["--version"]).length > 0;
   } catch {
@@ -19,7 +19,7 @@ function isThere(): boolean {
   }
 }
 
-test("a lock is held from Deno", { skip: isThere() ? false : "there is no deno" }, async () => {
+test("a lock can be acquired from Deno", { skip: isDenoInstalled() ? false : "Deno is not installed" }, async () => {
   await using cluster = await FakeCluster.start(1);
   const env = { ...process.env, LEASEHOLD_HTTP: cluster.addresses.join(",") };
   const { stdout } = await promisify(execFile)(

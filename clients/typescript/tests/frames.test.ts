@@ -20,8 +20,8 @@ test("messages are reassembled wherever the stream is split", () => {
   const stream = Buffer.concat([...fragments, ...LENGTHS.map((length) => frame(0x81, "x".repeat(length)))]);
   for (const step of [1, 7, stream.length]) {
     const seen: [number, string][] = [];
-    const reader = new FrameReader((opcode, payload) => seen.push([opcode, payload.toString()]));
-    for (let at = 0; at < stream.length; at += step) assert(reader.read(stream.subarray(at, at + step)));
+    const createReader = new FrameReader((opcode, payload) => seen.push([opcode, payload.toString()]));
+    for (let at = 0; at < stream.length; at += step) assert(createReader.read(stream.subarray(at, at + step)));
     assert.deepEqual(seen, [[PING, "ping"], [TEXT, "ä"], ...LENGTHS.map((length) => [TEXT, "x".repeat(length)])]);
   }
 });

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { type Lock, LockLostError, Locks } from "../src/index.js";
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
 test("a lock is held during the callback, and released after it", async () => {
   await using cluster = await FakeCluster.start(1);
@@ -19,15 +19,15 @@ test("a lock is held during the callback, and released after it", async () => {
   assert.equal(cluster.holder("orders"), undefined);
 });
 
-test("a callback that throws gives the lock back, and its error goes on", async () => {
+test("an error in the callback releases the lock and propagates", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
-  const failing = locks.request("orders", () => Promise.reject(new Error("no paper")));
-  await assert.rejects(failing, { message: "no paper" });
+  const failing = locks.request("orders", () => Promise.reject(new Error("callback failed")));
+  await assert.rejects(failing, { message: "callback failed" });
   assert.equal(cluster.holder("orders"), undefined);
 });
 
-test("who waits gets the lock after its holder, in line", async () => {
+test("waiters acquire the lock in FIFO order", async () => {
   await using cluster = await FakeCluster.start(2);
   const locks = new Locks({ nodes: cluster.addresses });
   const order: number[] = [];
@@ -39,24 +39,24 @@ test("who waits gets the lock after its holder, in line", async () => {
   const waiting: Promise<void>[] = [];
   for (const number of [1, 2, 3]) {
     waiting.push(locks.request("orders", work(number)));
-    await cluster.until(() => cluster.holds.size === number + 1);
+    await cluster.waitUntil(() => cluster.holds.size === number + 1);
   }
   await first.release();
   await Promise.all(waiting);
   assert.deepEqual(order, [1, 2, 3]);
 });
 
-test("several locks are taken together", async () => {
+test("several locks are acquired in one request", async () => {
   await using cluster = await FakeCluster.start(1);
   await using lock = await new Locks({ nodes: cluster.addresses }).acquire(["orders", { name: "stock", mode: "shared" }]);
   assert.deepEqual(
     lock.grants.map(({ name }) => name),
     ["orders", "stock"],
   );
-  assert.deepEqual(cluster.nodes[0]?.asked[0]?.locks, [{ name: "orders" }, { name: "stock", mode: "shared" }]);
+  assert.deepEqual(cluster.nodes[0]?.requests[0]?.locks, [{ name: "orders" }, { name: "stock", mode: "shared" }]);
 });
 
-test("with ifAvailable there is null in place of a lock that is not free", async () => {
+test("ifAvailable returns null if the lock is held", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
   await using _lock = await locks.acquire("orders", { ifAvailable: true });
@@ -64,16 +64,16 @@ test("with ifAvailable there is null in place of a lock that is not free", async
   assert.equal(await locks.request("orders", { ifAvailable: true }, (lock) => lock === null), true);
 });
 
-test("an aborted wait ends with the reason, and leaves the line", async () => {
+test("an aborted acquire rejects with the abort reason and leaves the queue", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
   await using _lock = await locks.acquire("orders");
-  const giveUp = new AbortController();
-  const waiting = locks.request("orders", { signal: giveUp.signal }, () => assert.fail("it has the lock"));
-  await cluster.until(() => cluster.holds.size === 2);
-  giveUp.abort(new Error("too slow"));
+  const controller = new AbortController();
+  const waiting = locks.request("orders", { signal: controller.signal }, () => assert.fail("the lock was unexpectedly acquired"));
+  await cluster.waitUntil(() => cluster.holds.size === 2);
+  controller.abort(new Error("too slow"));
   await assert.rejects(waiting, { message: "too slow" });
-  await cluster.until(() => [...cluster.holds.values()].every(({ state }) => state !== "waiting"));
+  await cluster.waitUntil(() => [...cluster.holds.values()].every(({ state }) => state !== "waiting"));
   await assert.rejects(locks.acquire("orders", { signal: AbortSignal.abort() }), { name: "AbortError" });
 });
 
@@ -87,118 +87,118 @@ test("many waits share a signal without a warning", async () => {
   const waiting = Array.from({ length: 12 }, () =>
     assert.rejects(locks.acquire("orders", { signal: stop.signal }), { name: "AbortError" }),
   );
-  await cluster.until(() => cluster.holds.size === 13);
+  await cluster.waitUntil(() => cluster.holds.size === 13);
   stop.abort();
   await Promise.all(waiting);
   assert.deepEqual(warnings, []);
 });
 
-test("a program with many locks keeps connections for itself", async () => {
+test("the plain HTTP fallback limits the number of long polls", async () => {
   await using cluster = await FakeCluster.start(1);
   for (const node of cluster.nodes) node.upgrade = "rejects";
   const locks = new Locks({ nodes: cluster.addresses });
   const held = await Promise.all(Array.from({ length: 110 }, (_, number) => locks.acquire(`lock-${number}`, { ttlMs: 30_000 })));
-  const short = () => cluster.nodes[0]?.asked.filter(({ token, wait_ms }) => token !== undefined && wait_ms === 0) ?? [];
-  await cluster.until(() => short().length >= 10);
+  const shortPolls = () => cluster.nodes[0]?.requests.filter(({ token, wait_ms }) => token !== undefined && wait_ms === 0) ?? [];
+  await cluster.waitUntil(() => shortPolls().length >= 10);
   for (const lock of held) lock.check();
   await Promise.all(held.map((lock) => lock.release()));
 });
 
-test("a wait that is given up while no node answers takes nothing later", async () => {
+test("an acquire that is aborted while the node hangs is released later", async () => {
   await using cluster = await FakeCluster.start(1);
   const [node] = cluster.nodes;
   assert(node);
-  node.manner = "hangs";
-  const giveUp = new AbortController();
-  const waiting = new Locks({ nodes: cluster.addresses }).acquire("orders", { signal: giveUp.signal });
-  await cluster.until(() => node.asked.length === 1);
-  node.manner = "answers";
-  giveUp.abort();
+  node.behavior = "hangs";
+  const controller = new AbortController();
+  const waiting = new Locks({ nodes: cluster.addresses }).acquire("orders", { signal: controller.signal });
+  await cluster.waitUntil(() => node.requests.length === 1);
+  node.behavior = "responds";
+  controller.abort();
   await assert.rejects(waiting, { name: "AbortError" });
-  await cluster.until(() => cluster.holds.get(node.asked[0]?.id ?? "")?.reason === "released");
+  await cluster.waitUntil(() => cluster.holds.get(node.requests[0]?.id ?? "")?.reason === "released");
 });
 
-test("an actor whose hold may still be there goes on as another one", async () => {
+test("an actor gets a new client id while its release is unconfirmed", async () => {
   await using cluster = await FakeCluster.start(1);
   const [node] = cluster.nodes;
   assert(node);
   const locks = new Locks({ nodes: node.address });
-  const ask = async (actor: string, signal?: AbortSignal) => {
+  const acquireAs = async (actor: string, signal?: AbortSignal) => {
     await (await locks.acquire("orders", { actor, signal })).release();
-    return node.asked.findLast((request) => request.actor === actor)?.client;
+    return node.requests.findLast((request) => request.actor === actor)?.client;
   };
-  const [ann, bob] = [await ask("ann"), await ask("bob")];
+  const [ann, bob] = [await acquireAs("ann"), await acquireAs("bob")];
   assert.equal(ann, bob);
 
-  node.manner = "hangs";
-  const [giveUp, { length }] = [new AbortController(), node.asked];
-  const waiting = ask("ann", giveUp.signal);
-  await cluster.until(() => node.asked.length > length);
-  giveUp.abort();
+  node.behavior = "hangs";
+  const [controller, { length }] = [new AbortController(), node.requests];
+  const waiting = acquireAs("ann", controller.signal);
+  await cluster.waitUntil(() => node.requests.length > length);
+  controller.abort();
   await assert.rejects(waiting, { name: "AbortError" });
-  node.manner = "answers";
-  assert.notEqual(await ask("ann"), ann);
-  assert.equal(await ask("bob"), bob);
+  node.behavior = "responds";
+  assert.notEqual(await acquireAs("ann"), ann);
+  assert.equal(await acquireAs("bob"), bob);
 });
 
-test("a timeout without any answer is the fault of the nodes", async () => {
+test("a timeout without any response is reported as unreachable", async () => {
   await using cluster = await FakeCluster.start(1);
   const [node] = cluster.nodes;
   assert(node);
   const locks = new Locks({ nodes: node.address });
   await using _lock = await locks.acquire("orders");
-  const timeOut = async (asked: number) => {
+  const timeOut = async (requests: number) => {
     const stop = new AbortController();
     const waiting = locks.acquire("orders", { signal: stop.signal });
-    await cluster.until(() => node.asked.length >= asked);
+    await cluster.waitUntil(() => node.requests.length >= requests);
     stop.abort(new DOMException("too slow", "TimeoutError"));
     return waiting;
   };
   // The second request follows the answer to the first.
-  await assert.rejects(timeOut(node.asked.length + 2), { name: "TimeoutError" });
-  node.manner = "hangs";
-  await assert.rejects(timeOut(node.asked.length + 1), { name: "ClusterError", reason: "unreachable" });
-  node.manner = "answers";
+  await assert.rejects(timeOut(node.requests.length + 2), { name: "TimeoutError" });
+  node.behavior = "hangs";
+  await assert.rejects(timeOut(node.requests.length + 1), { name: "ClusterError", reason: "unreachable" });
+  node.behavior = "responds";
 });
 
-test("a forced release reaches the code that runs, with what was said", async () => {
+test("a force-release aborts the signal and reports the operator's note", async () => {
   await using cluster = await FakeCluster.start(1);
   const working = new Locks({ nodes: cluster.addresses }).request("orders", { ttlMs: 1_200 }, async ({ signal }) => {
-    cluster.force("orders", "host-3 burnt down");
+    cluster.forceRelease("orders", "host-3 is down");
     await new Promise((resolve) => signal.addEventListener("abort", resolve));
     assert(signal.reason instanceof LockLostError);
     assert.equal(signal.reason.reason, "forced");
-    return "work that ends as if nothing had happened";
+    return "result that ignores the loss";
   });
-  await assert.rejects(working, /^LockLostError: lost orders: force-released .*host-3 burnt down/);
+  await assert.rejects(working, /^LockLostError: lost orders: force-released .*host-3 is down/);
 });
 
-test("the end of a block tells of the loss, once", async () => {
+test("an await using block throws LockLostError exactly once", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
   const work = async (isChecked: boolean) => {
     await using lock = await locks.acquire("orders", { ttlMs: 1_200 });
-    cluster.force("orders", "host-3 burnt down");
+    cluster.forceRelease("orders", "host-3 is down");
     await new Promise((resolve) => lock.signal.addEventListener("abort", resolve));
     if (isChecked) lock.check();
   };
-  for (const isChecked of [false, true]) await assert.rejects(work(isChecked), /^LockLostError: lost orders: .*host-3 burnt down/);
+  for (const isChecked of [false, true]) await assert.rejects(work(isChecked), /^LockLostError: lost orders: .*host-3 is down/);
 });
 
-test("a call that ends with the signal is not what went wrong", async () => {
+test("an abort caused by lock loss is rethrown as LockLostError", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
   const fail = (error?: Error) =>
     locks.request("orders", { ttlMs: 1_200 }, async ({ signal }) => {
-      cluster.force("orders", "host-3 burnt down");
+      cluster.forceRelease("orders", "host-3 is down");
       await sleep(60_000, undefined, { signal }).catch((aborted) => Promise.reject(error ?? aborted));
     });
   await assert.rejects(fail(), ({ name, cause }: Error) => name === "LockLostError" && (cause as Error).name === "AbortError");
   await assert.rejects(fail(new DOMException("", "AbortError")), { name: "LockLostError" });
-  await assert.rejects(fail(new Error("no paper")), { message: "no paper" });
+  await assert.rejects(fail(new Error("callback failed")), { message: "callback failed" });
 });
 
-test("a lock that was given back is no longer held, but not lost", async () => {
+test("a released lock fails check() but does not abort its signal", async () => {
   await using cluster = await FakeCluster.start(1);
   const lock = await new Locks({ nodes: cluster.addresses }).acquire("orders");
   await lock.release();
@@ -208,7 +208,7 @@ test("a lock that was given back is no longer held, but not lost", async () => {
   assert.equal(lock.signal.aborted, false);
 });
 
-test("an error of the cluster names the cause", async () => {
+test("invalid arguments are rejected with descriptive errors", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
   await assert.rejects(locks.acquire("orders", { ttlMs: Number.NaN }), /ttlMs: NaN/);

@@ -11,8 +11,8 @@ import { promisify } from "node:util";
 
 /** From the place where the compiled tests are. */
 const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
-const QUIET = ["--ignore-scripts", "--no-audit", "--no-fund", "--offline"];
-const USE = `import { type Lock, Locks, locks } from "leasehold";
+const NPM_FLAGS = ["--ignore-scripts", "--no-audit", "--no-fund", "--offline"];
+const USAGE_SOURCE = `import { type Lock, Locks, locks } from "leasehold";
 export const held: Promise<Lock> = new Locks({ nodes: "127.0.0.1:7402" }).acquire("orders");
 export const tried: Promise<Lock | null> = locks.acquire("orders", { ifAvailable: true });
 export const done: Promise<number> = locks.request("orders", async (lock) => Number(lock.token));
@@ -25,32 +25,33 @@ const run = (program: string, args: string[], cwd: string) =>
   });
 
 test("the built package works for ES modules, CommonJS and TypeScript", async () => {
-  const folder = mkdtempSync(join(tmpdir(), "leasehold-package-"));
+  const directory = mkdtempSync(join(tmpdir(), "leasehold-package-"));
   try {
-    await run(process.execPath, ["tarball.mjs", folder], PACKAGE);
-    const [built = ""] = readdirSync(folder);
-    writeFileSync(join(folder, "package.json"), '{ "private": true }');
-    await run("npm", ["install", ...QUIET, `./${built}`], folder);
-    assert.equal(JSON.parse(readFileSync(join(folder, "node_modules/leasehold/package.json"), "utf8")).scripts, undefined);
+    await run(process.execPath, ["tarball.mjs", directory], PACKAGE);
+    const [tarball = ""] = readdirSync(directory);
+    writeFileSync(join(directory, "package.json"), '{ "private": true }');
+    await run("npm", ["install", ...NPM_FLAGS, `./${tarball}`], directory);
+    assert.equal(JSON.parse(readFileSync(join(directory, "node_modules/leasehold/package.json"), "utf8")).scripts, undefined);
 
-    const show = "console.log(typeof Locks, typeof locks.request)";
+    const printTypes = "console.log(typeof Locks, typeof locks.request)";
     const asModule = await run(
       process.execPath,
-      ["--input-type=module", "-e", `import { Locks, locks } from "leasehold"; ${show}`],
-      folder,
+      ["--input-type=module", "-e", `import { Locks, locks } from "leasehold"; ${printTypes}`],
+      directory,
     );
     assert.equal(asModule.stdout, "function function\n");
-    const asCommonJs = await run(process.execPath, ["-e", `const { Locks, locks } = require("leasehold"); ${show}`], folder);
+    const asCommonJs = await run(process.execPath, ["-e", `const { Locks, locks } = require("leasehold"); ${printTypes}`], directory);
     assert.equal(asCommonJs.stdout, "function function\n");
 
-    writeFileSync(join(folder, "module.mts"), USE);
-    writeFileSync(join(folder, "common.cts"), USE);
+    writeFileSync(join(directory, "module.mts"), USAGE_SOURCE);
+    writeFileSync(join(directory, "common.cts"), USAGE_SOURCE);
     // Types of a browser, without those of Node.js.
     const options = ["--noEmit", "--strict", "--target", "ES2022", "--lib", "ES2022,DOM", "--types", ""];
-    const check = (...more: string[]) => run(process.execPath, [`${PACKAGE}node_modules/typescript/bin/tsc`, ...options, ...more], folder);
+    const check = (...more: string[]) =>
+      run(process.execPath, [`${PACKAGE}node_modules/typescript/bin/tsc`, ...options, ...more], directory);
     await check("--module", "Node16", "module.mts", "common.cts");
     await check("--module", "ESNext", "--moduleResolution", "Bundler", "module.mts");
   } finally {
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(directory, { recursive: true, force: true });
   }
 });

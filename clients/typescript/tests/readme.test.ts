@@ -10,7 +10,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
 /** From the place where the compiled tests are. */
 const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
@@ -18,18 +18,18 @@ const OPTIONS = ["--module", "NodeNext", "--target", "ES2022", "--lib", "ES2022,
 
 const run = promisify(execFile);
 
-test("the examples of the README compile and run", async () => {
+test("the README examples compile and run", async () => {
   const examples = [...readFileSync(`${PACKAGE}README.md`, "utf8").matchAll(/^```ts\n(.*?)^```/gms)].map(([, code = ""]) => code);
   assert.equal(examples.length, 6);
   await using cluster = await FakeCluster.start(1);
-  const shop = createServer((request, answer) => void request.resume().on("end", () => answer.end("3 orders")));
-  await once(shop.listen(0, "127.0.0.1"), "listening");
-  const { port } = shop.address() as AddressInfo;
+  const server = createServer((request, response) => void request.resume().on("end", () => response.end("3 orders")));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = server.address() as AddressInfo;
 
-  const folder = `${PACKAGE}build/readme/`;
-  rmSync(folder, { recursive: true, force: true });
-  mkdirSync(folder, { recursive: true });
-  const names = examples.map((_, number) => `${folder}example-${number}`);
+  const directory = `${PACKAGE}build/readme/`;
+  rmSync(directory, { recursive: true, force: true });
+  mkdirSync(directory, { recursive: true });
+  const names = examples.map((_, number) => `${directory}example-${number}`);
   for (const [number, code] of examples.entries()) {
     writeFileSync(`${names[number]}.ts`, code.replaceAll("127.0.0.1:8000", `127.0.0.1:${port}`));
   }
@@ -40,8 +40,8 @@ test("the examples of the README compile and run", async () => {
     ...names.map((name) => `${name}.ts`),
   ]);
   const env = { ...process.env, LEASEHOLD_HTTP: cluster.addresses.join(",") };
-  const said = [];
-  for (const name of names) said.push((await run(process.execPath, [`${name}.js`], { env })).stdout);
-  shop.close();
-  assert.deepEqual(said, ["working under fencing token 1n\n", "working under fencing token 2n\n", "", "", "", ""]);
+  const outputs = [];
+  for (const name of names) outputs.push((await run(process.execPath, [`${name}.js`], { env })).stdout);
+  server.close();
+  assert.deepEqual(outputs, ["working under fencing token 1n\n", "working under fencing token 2n\n", "", "", "", ""]);
 });

@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { type LocksOptions, settings } from "../src/settings.js";
+import { type LocksOptions, resolveSettings } from "../src/settings.js";
 
-const read = (options: LocksOptions, variables: Record<string, string> = {}) => settings(options, (name) => variables[name]);
+const read = (options: LocksOptions, variables: Record<string, string> = {}) => resolveSettings(options, (name) => variables[name]);
 
-test("addresses are read as people write them", () => {
-  for (const [written, meant] of [
+test("node addresses are normalized", () => {
+  for (const [input, expected] of [
     ["10.0.0.1:7402", "http://10.0.0.1:7402"],
     ["10.0.0.1", "http://10.0.0.1:7402"],
     ["node-1.example.org:80", "http://node-1.example.org"],
@@ -17,47 +17,47 @@ test("addresses are read as people write them", () => {
     ["http://10.0.0.1:9000/", "http://10.0.0.1:9000"],
     ["https://example.org/locks/", "https://example.org/locks"],
   ]) {
-    assert.deepEqual(read({ nodes: written ?? "" }).nodes, [meant]);
+    assert.deepEqual(read({ nodes: input ?? "" }).nodes, [expected]);
   }
   assert.deepEqual(read({}, { LEASEHOLD_HTTP: "a:1, b:2," }).nodes, ["http://a:1", "http://b:2"]);
   assert.deepEqual(read({ nodes: [`"a:1";'b:2'\tc:3`, ""] }).nodes, ["http://a:1", "http://b:2", "http://c:3"]);
   assert.deepEqual(read({}).nodes, ["http://127.0.0.1:7402"]);
 });
 
-test("an address that is none is refused, without the password in it", () => {
-  for (const written of ["", " , ", "ftp://10.0.0.1", "http://", "a:7402?x", "a#", "a:0", "a:65536", "a:x", "::1", "me@a"]) {
-    assert.throws(() => read({ nodes: written }), /^TypeError: nodes: .*(use|expected) /, written);
+test("invalid addresses are rejected without revealing passwords", () => {
+  for (const input of ["", " , ", "ftp://10.0.0.1", "http://", "a:7402?x", "a#", "a:0", "a:65536", "a:x", "::1", "me@a"]) {
+    assert.throws(() => read({ nodes: input }), /^TypeError: nodes: .*(use|expected) /, input);
   }
-  for (const written of [
+  for (const input of [
     "http://me:secret@10.0.0.1:7402",
     "http://me:secret@10.0.0.1:x",
     "http://me:secret,1@10.0.0.1:1",
     "10.0.0.1:1?token=secret",
   ]) {
     assert.throws(
-      () => read({ nodes: written }),
+      () => read({ nodes: input }),
       ({ message }: Error) => !message.includes("secret") && message.includes("10.0.0.1:"),
     );
   }
 });
 
-test("certificates of one's own mean TLS", () => {
+test("a custom CA enables TLS", () => {
   assert.deepEqual(read({ nodes: "10.0.0.1:7402" }, { LEASEHOLD_TLS_CA: "ca.pem" }).nodes, ["https://10.0.0.1:7402"]);
   assert.deepEqual(read({ nodes: "10.0.0.1:7402", ca: "…" }).nodes, ["https://10.0.0.1:7402"]);
 });
 
-test("a token goes only where nobody reads it on its way", () => {
-  for (const safe of ["https://10.0.0.1:7402", "127.0.0.1:7402", "localhost:7402", "[::1]:7402"]) {
-    assert.deepEqual(read({ nodes: safe, token: "t" }).token, { text: "t" });
+test("an access token is sent only over TLS or to localhost", () => {
+  for (const secure of ["https://10.0.0.1:7402", "127.0.0.1:7402", "localhost:7402", "[::1]:7402"]) {
+    assert.deepEqual(read({ nodes: secure, token: "t" }).token, { text: "t" });
   }
-  for (const open of ["10.0.0.1:7402", "http://127.0.0.1.example.org:7402", "127.0.0.1:7402,10.0.0.1:7402"]) {
+  for (const insecure of ["10.0.0.1:7402", "http://127.0.0.1.example.org:7402", "127.0.0.1:7402,10.0.0.1:7402"]) {
     for (const variable of ["LEASEHOLD_TOKEN", "LEASEHOLD_TOKEN_FILE"]) {
-      assert.throws(() => read({ nodes: open }, { [variable]: "lht_t" }), /refusing to send the token/, open);
+      assert.throws(() => read({ nodes: insecure }, { [variable]: "lht_t" }), /refusing to send the token/, insecure);
     }
   }
 });
 
-test("a fencing token is no access token", () => {
+test("a fencing token in LEASEHOLD_TOKEN is ignored", () => {
   assert.equal(read({}, { LEASEHOLD_TOKEN: "1871234567890123456" }).token, undefined);
   assert.deepEqual(read({}, { LEASEHOLD_TOKEN: "lht_t" }).token, { text: "lht_t" });
   const both = read({}, { LEASEHOLD_TOKEN: "lht_t", LEASEHOLD_TOKEN_FILE: "a-file" });

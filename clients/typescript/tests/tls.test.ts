@@ -8,8 +8,8 @@ import { join } from "node:path";
 import { after, afterEach, test } from "node:test";
 
 import { Locks } from "../src/index.js";
-import { reader } from "../src/sources.js";
-import { FakeCluster } from "./cluster.js";
+import { createReader } from "../src/sources.js";
+import { FakeCluster } from "./fake-cluster.js";
 
 const directory = mkdtempSync(join(tmpdir(), "leasehold-tls-"));
 after(() => rmSync(directory, { recursive: true }));
@@ -18,29 +18,29 @@ afterEach(() => {
   delete process.env.LEASEHOLD_TLS_CA;
 });
 
-function certificate(): { cert: string; key: string } | undefined {
+function createCertificate(): { cert: string; key: string } | undefined {
   const [cert, key] = [join(directory, "cert.pem"), join(directory, "key.pem")];
   const names = ["-subj", "/CN=node-1", "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost"];
-  const kind = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"];
+  const keyOptions = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"];
   try {
-    execFileSync("openssl", ["req", "-x509", ...kind, ...names, "-out", cert, "-keyout", key], { stdio: "ignore" });
+    execFileSync("openssl", ["req", "-x509", ...keyOptions, ...names, "-out", cert, "-keyout", key], { stdio: "ignore" });
     return { cert: readFileSync(cert, "utf8"), key: readFileSync(key, "utf8") };
   } catch {
     return undefined;
   }
 }
 
-const own = certificate();
-const skip = own ? false : "there is no openssl";
+const credentials = createCertificate();
+const skip = credentials ? false : "OpenSSL is not installed";
 
 for (const upgrade of ["accepts", "rejects"] as const) {
   test(`the CA and the token are used if the node ${upgrade} the upgrade`, { skip }, async () => {
-    await using cluster = await FakeCluster.start(1, own);
+    await using cluster = await FakeCluster.start(1, credentials);
     const [node] = cluster.nodes;
     assert(node);
     Object.assign(node, { upgrade, token: "t" });
     for (const nodes of [node.address, node.address.replace("127.0.0.1", "localhost")]) {
-      await new Locks({ nodes, ca: own?.cert ?? "", token: "t" }).request("orders", () => {});
+      await new Locks({ nodes, ca: credentials?.cert ?? "", token: "t" }).request("orders", () => {});
     }
     assert.equal(node.plainRequests > 0, upgrade === "rejects");
   });
@@ -66,20 +66,20 @@ for (const upgrade of ["accepts", "rejects"] as const) {
   });
 }
 
-test("a certificate of another CA is rejected", { skip }, async () => {
-  await using cluster = await FakeCluster.start(1, own);
+test("a certificate from an untrusted CA is rejected", { skip }, async () => {
+  await using cluster = await FakeCluster.start(1, credentials);
   const locks = new Locks(`https://${cluster.addresses[0]}`);
   await assert.rejects(locks.acquire("orders", { ifAvailable: true, ttlMs: 6_000 }), /certificate/);
 });
 
-test("a missing CA file is an error at once", async () => {
+test("a missing CA file fails the acquire immediately", async () => {
   process.env.LEASEHOLD_TLS_CA = "no-such-file";
   await assert.rejects(new Locks("127.0.0.1:1").acquire("orders"), /^TypeError: cannot read LEASEHOLD_TLS_CA/);
 });
 
 test("files saved on Windows are decoded", async () => {
   const file = join(directory, "windows");
-  const read = await reader({ file, variable: "FILE" });
+  const read = await createReader({ file, variable: "FILE" });
   for (const text of ["a\r\nb\r\n", "\ufeffa\r\nb\r\n"]) {
     for (const bytes of [Buffer.from(text), Buffer.from(text, "utf16le"), Buffer.from(text, "utf16le").swap16()]) {
       writeFileSync(file, bytes);

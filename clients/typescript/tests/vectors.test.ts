@@ -5,7 +5,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 
 import { Clock } from "../src/clock.js";
-import { Hold, type Send } from "../src/hold.js";
+import { type Attempt, Hold } from "../src/hold.js";
 
 interface Steps {
   start: { nodes: number; ttl_ms: number; wait: boolean; timeout_ms: number | null; locks: unknown[] };
@@ -20,57 +20,57 @@ interface Steps {
 /** The folder from the place where the compiled tests are. */
 const VECTORS = new URL("../../../../tests/vectors/", import.meta.url);
 
-class Player {
+class VectorRunner {
   readonly #reading = { monotonic: 1_000_000, wall: 1_000_000 };
   readonly #clock = new Clock(() => ({ ...this.#reading }));
-  #hold = new Hold({ fields: { id: "" }, ttlMs: 1, waits: true }, 1, 0);
+  #hold = new Hold({ fields: { id: "" }, ttlMs: 1, shouldWait: true }, 1, 0);
   /** The end of the wait, for which this client has no option, but a signal. */
   #deadline = Number.POSITIVE_INFINITY;
   /** What no step `sends` has named yet. */
-  sent: Send[] = [];
-  readonly #asked: Send[] = [];
-  #unanswered: Send[] = [];
+  unmatched: Attempt[] = [];
+  readonly #history: Attempt[] = [];
+  #unanswered: Attempt[] = [];
 
-  play(step: Partial<Steps>): void {
+  runStep(step: Partial<Steps>): void {
     if (step.sends) {
-      this.#sends(step.sends);
+      this.#expectRequest(step.sends);
     } else if (step.is) {
-      this.#compare(step.is);
+      this.#expectState(step.is);
     } else {
-      assert.equal(this.sent.length, 0, `it also sends ${JSON.stringify(this.sent)}`);
+      assert.equal(this.unmatched.length, 0, `unexpected requests: ${JSON.stringify(this.unmatched)}`);
       if (step.start) this.#start(step.start);
-      if (step.answers) this.#answer(step.answers);
-      if (step.linger !== undefined) this.#hold.mayLinger = step.linger;
+      if (step.answers) this.#respond(step.answers);
+      if (step.linger !== undefined) this.#hold.mayLongPoll = step.linger;
       if (step.release) this.#hold.release(this.#clock.now());
       if (step.clock) this.#advance(step.clock);
       const now = this.#clock.now();
-      for (let send = this.#hold.next(now); send; send = this.#hold.next(now)) this.sent.push(send);
+      for (let send = this.#hold.next(now); send; send = this.#hold.next(now)) this.unmatched.push(send);
     }
   }
 
-  #start({ nodes, ttl_ms: ttlMs, wait: waits, timeout_ms: timeoutMs, locks }: Steps["start"]): void {
+  #start({ nodes, ttl_ms: ttlMs, wait: shouldWait, timeout_ms: timeoutMs, locks }: Steps["start"]): void {
     const now = this.#clock.now();
-    this.#hold = new Hold({ fields: { id: "0123456789abcdef0123456789abcdef", locks }, ttlMs, waits }, nodes, now);
+    this.#hold = new Hold({ fields: { id: "0123456789abcdef0123456789abcdef", locks }, ttlMs, shouldWait }, nodes, now);
     if (timeoutMs !== null) this.#deadline = now + timeoutMs;
   }
 
-  #sends(said: Steps["sends"]): void {
-    const send = this.sent.shift();
-    assert(send, "it sends nothing");
-    this.#asked.push(send);
+  #expectRequest(expected: Steps["sends"]): void {
+    const send = this.unmatched.shift();
+    assert(send, "expected a request, but none was sent");
+    this.#history.push(send);
     this.#unanswered.push(send);
     const body = JSON.parse(send.body);
-    const fields = Object.keys(said.body).map((field) => [field, body[field] ?? null]);
-    assert.deepEqual({ node: send.node, path: `/v1/${send.call}`, body: Object.fromEntries(fields) }, said);
+    const fields = Object.keys(expected.body).map((field) => [field, body[field] ?? null]);
+    assert.deepEqual({ node: send.node, path: `/v1/${send.call}`, body: Object.fromEntries(fields) }, expected);
   }
 
-  #answer({ send: number, failed, status = 0, body }: Steps["answers"]): void {
-    const send = number === undefined ? this.#unanswered.at(-1) : this.#asked.findLast(({ body }) => JSON.parse(body).send === number);
-    assert(send, "nothing was asked");
+  #respond({ send: number, failed, status = 0, body }: Steps["answers"]): void {
+    const send = number === undefined ? this.#unanswered.at(-1) : this.#history.findLast(({ body }) => JSON.parse(body).send === number);
+    assert(send, "no request to respond to");
     this.#unanswered = this.#unanswered.filter((other) => other !== send);
     const now = this.#clock.now();
-    if (failed !== undefined) this.#hold.failed(send.number, failed, now);
-    else this.#hold.answered(send.number, { status, text: typeof body === "string" ? body : JSON.stringify(body) }, now);
+    if (failed !== undefined) this.#hold.onFailure(send.number, failed, now);
+    else this.#hold.onResponse(send.number, { status, text: typeof body === "string" ? body : JSON.stringify(body) }, now);
   }
 
   #advance(by: Steps["clock"]): void {
@@ -80,32 +80,32 @@ class Player {
     if (now >= this.#deadline) this.#hold.timeOut(now);
   }
 
-  #compare(said: Steps["is"]): void {
+  #expectState(expected: Steps["is"]): void {
     const { state } = this.#hold;
     const now = this.#clock.now();
-    const isTooLate = state.is === "released" && now >= this.#deadline;
-    const seen = {
-      state: isTooLate ? "refused" : state.is,
-      left_ms: state.is === "held" ? Math.round(state.until - now) : 0,
-      token: state.is === "held" ? String(state.grants[0].token) : null,
-      reason: isTooLate ? "timeout" : "reason" in state ? state.reason : "",
+    const isTimedOut = state.kind === "released" && now >= this.#deadline;
+    const actual = {
+      state: isTimedOut ? "refused" : state.kind,
+      left_ms: state.kind === "held" ? Math.round(state.deadline - now) : 0,
+      token: state.kind === "held" ? String(state.grants[0].token) : null,
+      reason: isTimedOut ? "timeout" : "reason" in state ? state.reason : "",
     };
-    assert.deepEqual(Object.fromEntries(Object.keys(said).map((field) => [field, seen[field as keyof typeof seen]])), said);
+    assert.deepEqual(Object.fromEntries(Object.keys(expected).map((field) => [field, actual[field as keyof typeof actual]])), expected);
   }
 }
 
 for (const file of readdirSync(VECTORS).filter((name) => name.endsWith(".json"))) {
-  test(`${file} is played as written`, () => {
+  test(`test vector ${file} passes`, () => {
     const { steps } = JSON.parse(readFileSync(new URL(file, VECTORS), "utf8")) as { steps: Partial<Steps>[] };
-    const player = new Player();
+    const runner = new VectorRunner();
     for (const [number, step] of steps.entries()) {
       try {
-        player.play(step);
+        runner.runStep(step);
       } catch (error) {
         (error as Error).message = `step ${number + 1}, ${JSON.stringify(step)}: ${(error as Error).message}`;
         throw error;
       }
     }
-    assert.equal(player.sent.length, 0, `it also sends ${JSON.stringify(player.sent)}`);
+    assert.equal(runner.unmatched.length, 0, `unexpected requests: ${JSON.stringify(runner.unmatched)}`);
   });
 }

@@ -1,5 +1,5 @@
-import { Cell } from "./cell.js";
-export class Refusal extends Error {
+import { Store } from "./cell.js";
+export class ApiError extends Error {
  status;
  reason;
  constructor(status, reason, message) {
@@ -8,48 +8,48 @@ export class Refusal extends Error {
   this.reason = reason;
  }
 }
-export class Credential extends Cell {
+export class Credential extends Store {
  key;
  constructor(key) {
   super(sessionStorage.getItem(key) ?? "");
   this.key = key;
  }
- keep(text) {
+ save(text) {
   sessionStorage.setItem(this.key, text);
   this.value = text;
  }
 }
-export const reader = new Credential("leasehold.read");
-export const admin = new Credential("leasehold.admin");
-export const locked = new Cell("");
-const ANSWER_MS = 15_000;
+export const readCredential = new Credential("leasehold.read");
+export const adminCredential = new Credential("leasehold.admin");
+export const signInReason = new Store("");
+const REQUEST_TIMEOUT_MS = 15_000;
 export async function send(path, body, credential, signal) {
  const headers = { "content-type": "application/json" };
  const bytes = String.fromCharCode(...new TextEncoder().encode(credential));
  if (bytes)
   headers["authorization"] = `Bearer ${bytes}`;
- const answer = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
- if (answer.ok)
-  return answer;
- const text = await answer.text();
- let said = { reason: "", message: text.trim() || `the node returned HTTP status ${answer.status}` };
+ const response = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
+ if (response.ok)
+  return response;
+ const text = await response.text();
+ let error = { reason: "", message: text.trim() || `the node returned HTTP status ${response.status}` };
  try {
-  said = { ...said, ...JSON.parse(text) };
+  error = { ...error, ...JSON.parse(text) };
  }
  catch {
  }
- throw new Refusal(answer.status, said.reason, said.message);
+ throw new ApiError(response.status, error.reason, error.message);
 }
-export async function call(path, body, credential = reader.value, signal) {
- const late = new AbortController();
- const timer = setTimeout(() => late.abort(new Error("request timed out")), ANSWER_MS);
- const end = () => late.abort();
- signal?.addEventListener("abort", end);
+export async function call(path, body, credential = readCredential.value, signal) {
+ const controller = new AbortController();
+ const timer = setTimeout(() => controller.abort(new Error("request timed out")), REQUEST_TIMEOUT_MS);
+ const abort = () => controller.abort();
+ signal?.addEventListener("abort", abort);
  try {
-  return await (await send(path, body, credential, late.signal)).json();
+  return await (await send(path, body, credential, controller.signal)).json();
  }
  finally {
   clearTimeout(timer);
-  signal?.removeEventListener("abort", end);
+  signal?.removeEventListener("abort", abort);
  }
 }

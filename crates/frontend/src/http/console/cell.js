@@ -1,25 +1,25 @@
 import { useLayoutEffect, useState } from "./hooks.js";
-export class Cell {
- held;
- followers = new Set();
- constructor(held) {
-  this.held = held;
+export class Store {
+ current;
+ subscribers = new Set();
+ constructor(current) {
+  this.current = current;
  }
  get value() {
-  return this.held;
+  return this.current;
  }
  set value(next) {
-  this.held = next;
-  for (const follower of [...this.followers])
-   follower();
+  this.current = next;
+  for (const subscriber of [...this.subscribers])
+   subscriber();
  }
  use() {
-  const [, redraw] = useState(0);
+  const [, rerender] = useState(0);
   useLayoutEffect(() => {
-   const follower = () => redraw((count) => count + 1);
-   this.followers.add(follower);
-   return () => void this.followers.delete(follower);
+   const subscriber = () => rerender((count) => count + 1);
+   this.subscribers.add(subscriber);
+   return () => void this.subscribers.delete(subscriber);
   }, []);
-  return this.held;
+  return this.current;
  }
 }

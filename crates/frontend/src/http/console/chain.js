@@ -1,15 +1,15 @@
 const SETTLED_MS = 10_000;
 const SAME_OWNER_MAX = 20;
 export const lockId = ({ namespace, name }) => `${namespace}\n${name}`;
-function party(lease, actor) {
+function partyKey(lease, actor) {
  return lease ? `${lease}\n${actor ?? ""}` : "";
 }
-export class Waits {
+export class WaitGraph {
  byParty = new Map();
  byOwner = new Map();
- constructor(answers) {
+ constructor(pages) {
   const seen = new Set();
-  for (const { locks, at } of answers) {
+  for (const { locks, at } of pages) {
    for (const lock of locks) {
     if (!seen.has(lockId(lock)))
      for (const waiter of lock.waiters)
@@ -18,39 +18,39 @@ export class Waits {
    }
   }
  }
- add(place) {
-  const { lease, actor, owner } = place.waiter;
-  const key = party(lease, actor);
+ add(entry) {
+  const { lease, actor, owner } = entry.waiter;
+  const key = partyKey(lease, actor);
   if (key && !this.byParty.has(key))
-   this.byParty.set(key, place);
-  const same = this.byOwner.get(owner);
-  if (!same)
-   this.byOwner.set(owner, [place]);
-  else if (same.length < SAME_OWNER_MAX)
-   same.push(place);
+   this.byParty.set(key, entry);
+  const entries = this.byOwner.get(owner);
+  if (!entries)
+   this.byOwner.set(owner, [entry]);
+  else if (entries.length < SAME_OWNER_MAX)
+   entries.push(entry);
  }
- next(holder, passed) {
-  const exact = this.byParty.get(party(holder.lease, holder.actor));
+ next(holder, visited) {
+  const exact = this.byParty.get(partyKey(holder.lease, holder.actor));
   const isSettled = exact && Math.min(exact.waiter.waited_ms, holder.held_ms) > SETTLED_MS;
-  if (exact && (isSettled || !passed.has(lockId(exact.lock))))
-   return { place: exact, isByName: false };
-  const isOther = (waiter) => waiter.actor && holder.actor && waiter.actor !== holder.actor;
-  const place = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !passed.has(lockId(lock)) && !isOther(waiter));
-  return place && { place, isByName: !holder.actor || place.waiter.actor !== holder.actor };
+  if (exact && (isSettled || !visited.has(lockId(exact.lock))))
+   return { entry: exact, isMatchedByOwner: false };
+  const isOtherActor = (waiter) => waiter.actor && holder.actor && waiter.actor !== holder.actor;
+  const entry = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !visited.has(lockId(lock)) && !isOtherActor(waiter));
+  return entry && { entry, isMatchedByOwner: !holder.actor || entry.waiter.actor !== holder.actor };
  }
  chain(start) {
   const links = [];
-  const passed = new Set();
+  const visited = new Set();
   let at = start;
   while (at) {
-   passed.add(lockId(at.lock));
-   const holders = at.lock.holders.map((holder) => ({ holder, next: this.next(holder, passed) }));
-   const held = holders.find(({ next }) => next) ?? holders[0];
-   links.push({ ...at, holder: held?.holder, isByName: held?.next?.isByName ?? false });
-   at = held?.next?.place;
-   if (at && passed.has(lockId(at.lock)))
-    return { links, isCircle: true };
+   visited.add(lockId(at.lock));
+   const holders = at.lock.holders.map((holder) => ({ holder, next: this.next(holder, visited) }));
+   const chosen = holders.find(({ next }) => next) ?? holders[0];
+   links.push({ ...at, holder: chosen?.holder, isMatchedByOwner: chosen?.next?.isMatchedByOwner ?? false });
+   at = chosen?.next?.entry;
+   if (at && visited.has(lockId(at.lock)))
+    return { links, isCycle: true };
   }
-  return { links, isCircle: false };
+  return { links, isCycle: false };
  }
 }

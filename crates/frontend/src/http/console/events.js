@@ -1,13 +1,13 @@
-import { reader, Refusal, send } from "./api.js";
+import { readCredential, ApiError, send } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
 import { href } from "./route.js";
 import { Text } from "./text.js";
-import { ending } from "./words.js";
+import { describeEndReason } from "./words.js";
 const SHOWN_MAX = 100;
 const RATE_MAX = 500;
-const PAUSE_MS_MAX = 30_000;
-const WORDS = {
+const BACKOFF_MS_MAX = 30_000;
+const EVENT_PHRASES = {
  queued: ["queued for"],
  granted: ["acquired"],
  released: ["released"],
@@ -20,9 +20,9 @@ const WORDS = {
  session_opened: ["opened a session"],
  session_lost: ["– session ended"],
 };
-async function follow(target, on, signal) {
- const answer = await send("events", target, reader.value, signal);
- const text = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+async function streamEvents(target, handleEvent, signal) {
+ const response = await send("events", target, readCredential.value, signal);
+ const text = response.body.pipeThrough(new TextDecoderStream()).getReader();
  let rest = "";
  for (let read = await text.read(); !read.done; read = await text.read()) {
   const blocks = (rest + read.value).split(/\r?\n\r?\n/);
@@ -30,24 +30,24 @@ async function follow(target, on, signal) {
   for (const block of blocks) {
    const data = block.split(/\r?\n/).filter((line) => line.startsWith("data:"));
    if (data.length)
-    on(JSON.parse(data.map((line) => line.slice(5)).join("\n")));
+    handleEvent(JSON.parse(data.map((line) => line.slice(5)).join("\n")));
   }
  }
 }
-function isNews(event, waiting) {
- const who = `${event.lease ?? ""}\n${event.owner ?? ""}`;
+function shouldShow(event, waiting) {
+ const waiterKey = `${event.lease ?? ""}\n${event.owner ?? ""}`;
  if (event.type !== "queued") {
-  waiting.delete(who);
-  return event.type in WORDS;
+  waiting.delete(waiterKey);
+  return event.type in EVENT_PHRASES;
  }
- const isNew = !waiting.has(who);
- waiting.add(who);
+ const isNew = !waiting.has(waiterKey);
+ waiting.add(waiterKey);
  return isNew;
 }
-function EventLine({ line, isNamed }) {
- const [before, after] = WORDS[line.type];
+function EventLine({ line, showsLockName }) {
+ const [before, after] = EVENT_PHRASES[line.type];
  const lock = line.name &&
-  (isNamed ? (h("a", { href: href({ lock: line.name }) },
+  (showsLockName ? (h("a", { href: href({ lock: line.name }) },
    h(Text, { of: line.name }))) : ("the lock"));
  return (h("li", null,
   h("time", null, line.time),
@@ -59,36 +59,36 @@ function EventLine({ line, isNamed }) {
    lock,
    " ",
    after,
-   /lost/.test(line.type) && `(${ending(line.reason)})`,
+   /lost/.test(line.type) && `(${describeEndReason(line.reason)})`,
    line.note && (h("q", null,
     h(Text, { of: line.note }))))));
 }
-export function Events({ namespace, name, prefix, onNews }) {
+export function Events({ namespace, name, prefix, onEvent }) {
  const [lines, setLines] = useState([]);
- const [isFlood, setFlood] = useState(false);
- const [read, setRead] = useState();
- const told = useRef(onNews);
- told.current = onNews;
+ const [isThrottled, setThrottled] = useState(false);
+ const [frozenLines, setFrozenLines] = useState();
+ const onEventRef = useRef(onEvent);
+ onEventRef.current = onEvent;
  useEffect(() => {
-  if (isFlood)
+  if (isThrottled)
    return;
   const waiting = new Set();
   let stream = new AbortController();
   let after;
   let [timer, failures, second, count] = [0, 0, 0, 0];
-  const on = (event) => {
+  const handleEvent = (event) => {
    after = event.revision ?? after;
    failures = 0;
    const now = Math.floor(performance.now() / 1_000);
    count = now === second ? count + 1 : 1;
    second = now;
    if (count > RATE_MAX)
-    return setFlood(true);
-   if (!isNews(event, waiting))
+    return setThrottled(true);
+   if (!shouldShow(event, waiting))
     return;
    const line = { ...event, time: new Date().toTimeString().slice(0, 8) };
    setLines((before) => [line, ...before].slice(0, SHOWN_MAX));
-   told.current?.();
+   onEventRef.current?.();
   };
   const start = async () => {
    stream.abort();
@@ -97,12 +97,12 @@ export function Events({ namespace, name, prefix, onNews }) {
     return;
    const { signal } = (stream = new AbortController());
    const target = { namespace, ...(name ? { name } : prefix && { prefix }), ...(after && { after }) };
-   await follow(target, on, signal).catch((error) => {
-    if (error instanceof Refusal && error.status < 500)
+   await streamEvents(target, handleEvent, signal).catch((error) => {
+    if (error instanceof ApiError && error.status < 500)
      after = undefined;
    });
    if (!signal.aborted)
-    timer = setTimeout(start, Math.min(PAUSE_MS_MAX, 1_000 * 2 ** failures++));
+    timer = setTimeout(start, Math.min(BACKOFF_MS_MAX, 1_000 * 2 ** failures++));
   };
   document.addEventListener("visibilitychange", start);
   start();
@@ -111,18 +111,18 @@ export function Events({ namespace, name, prefix, onNews }) {
    clearTimeout(timer);
    document.removeEventListener("visibilitychange", start);
   };
- }, [namespace, name, prefix, isFlood]);
+ }, [namespace, name, prefix, isThrottled]);
  return (h("section", null,
   h("h3", null,
    "Recent events",
-   read && read !== lines && h("small", null, " paused while you read")),
-  h("ol", { class: "events", tabIndex: 0, "aria-label": "Recent events", onPointerEnter: () => setRead(lines), onPointerLeave: () => setRead(undefined) },
-   isFlood && (h("li", null,
+   frozenLines && frozenLines !== lines && h("small", null, " paused while you read")),
+  h("ol", { class: "events", tabIndex: 0, "aria-label": "Recent events", onPointerEnter: () => setFrozenLines(lines), onPointerLeave: () => setFrozenLines(undefined) },
+   isThrottled && (h("li", null,
     "More than ",
     RATE_MAX,
     " events/s, paused.",
     " ",
-    h("button", { type: "button", onClick: () => setFlood(false) }, "Resume"))),
-   (read ?? lines).map((line) => (h(EventLine, { key: line.revision + line.type + line.token, line: line, isNamed: !name }))),
-   !lines.length && !isFlood && h("li", { class: "dim" }, "No events yet"))));
+    h("button", { type: "button", onClick: () => setThrottled(false) }, "Resume"))),
+   (frozenLines ?? lines).map((line) => (h(EventLine, { key: line.revision + line.type + line.token, line: line, showsLockName: !name }))),
+   !lines.length && !isThrottled && h("li", { class: "dim" }, "No events yet"))));
 }

@@ -1,48 +1,48 @@
 import { useState } from "./hooks.js";
-import { modeText } from "./list.js";
+import { formatMode } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { Age, Command, NoAnswer, Text } from "./text.js";
-import { ending, operands, span } from "./words.js";
+import { StaleNotice, Command, Placeholder, Text } from "./text.js";
+import { describeEndReason, shellOperands, formatDuration } from "./words.js";
 const POLL_MS = 5_000;
 const [LIMIT, LIMIT_MAX] = [20, 1_000];
-const WAIT_ENDS = { expired: "timed out", released: "cancelled" };
-function timestamp(unixMs, nowUnixMs) {
+const WAIT_END_LABELS = { expired: "timed out", released: "cancelled" };
+function formatTimestamp(unixMs, nowUnixMs) {
  const time = new Date(unixMs);
  const isToday = time.toDateString() === new Date(nowUnixMs).toDateString();
  const date = isToday ? "" : `${time.toLocaleDateString("en", { month: "short", day: "numeric" })} `;
  return date + time.toTimeString().slice(0, 8);
 }
-const duration = (ms) => (ms < 1_000 ? `${ms} ms` : span(ms));
-function phases(entry, { since_unix_ms, now_unix_ms }) {
+const formatPreciseDuration = (ms) => (ms < 1_000 ? `${ms} ms` : formatDuration(ms));
+function phaseTimes(entry, { since_unix_ms, now_unix_ms }) {
  const ended = entry.ended_unix_ms ?? now_unix_ms;
  const acquired = entry.token ? (entry.acquired_unix_ms ?? since_unix_ms) : ended;
  return { queued: acquired - (entry.waited_ms ?? 0), acquired, ended };
 }
 function outcome({ token, reason, ended_unix_ms }) {
  if (!token)
-  return ["warn", `not acquired: ${WAIT_ENDS[reason ?? ""] ?? ending(reason)}`];
+  return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
  if (ended_unix_ms === null)
   return ["good", "still held"];
- return [reason === "expired" || reason === "forced" ? "bad" : "dim", ending(reason)];
+ return [reason === "expired" || reason === "forced" ? "bad" : "dim", describeEndReason(reason)];
 }
 function Entry({ entry, history, start, end }) {
  const { token, mode, waited_ms, held_ms, note } = entry;
- const { queued, acquired, ended } = phases(entry, history);
+ const { queued, acquired, ended } = phaseTimes(entry, history);
  const percent = (ms) => `${(100 * ms) / Math.max(1, end - start)}%`;
  const bar = (from, to) => ({ left: percent(from - start), width: percent(Math.max(0, to - from)) });
- const time = (unixMs) => timestamp(unixMs, history.now_unix_ms);
+ const time = (unixMs) => formatTimestamp(unixMs, history.now_unix_ms);
  const from = token && entry.acquired_unix_ms === null ? `before ${time(acquired)}` : time(token ? acquired : queued);
  const details = [
   `${from} – ${entry.ended_unix_ms === null ? "now" : time(ended)}`,
-  waited_ms && `waited ${duration(waited_ms)}`,
-  held_ms !== null && `held ${duration(held_ms)}`,
+  waited_ms && `waited ${formatPreciseDuration(waited_ms)}`,
+  held_ms !== null && `held ${formatPreciseDuration(held_ms)}`,
  ];
  const [tone, text] = outcome(entry);
  return (h("li", { title: token ? `Fencing token ${token}` : undefined },
   h("span", null,
    h(Text, { of: entry.owner }),
-   h("small", null, mode && modeText({ ...entry, mode }))),
+   h("small", null, mode && formatMode({ ...entry, mode }))),
   h("small", { class: tone }, text),
   h("div", { class: "track", "aria-hidden": "true" },
    acquired > queued && h("i", { class: "waited", style: bar(queued, acquired) }),
@@ -53,33 +53,33 @@ function Entry({ entry, history, start, end }) {
     h(Text, { of: note }))))));
 }
 function Timeline({ history }) {
- const all = history.entries.map((entry) => phases(entry, history));
+ const all = history.entries.map((entry) => phaseTimes(entry, history));
  const [start, end] = [Math.min(...all.map(({ queued }) => queued)), Math.max(...all.map(({ ended }) => ended))];
  return (h(Fragment, null,
   h("p", { class: "axis" },
-   h("small", null, timestamp(start, history.now_unix_ms)),
+   h("small", null, formatTimestamp(start, history.now_unix_ms)),
    h("small", { class: "track", "aria-hidden": "true" },
     h("i", { class: "waited" }),
     " waiting ",
     h("i", { class: "held" }),
     " holding"),
-   h("small", null, timestamp(end, history.now_unix_ms))),
+   h("small", null, formatTimestamp(end, history.now_unix_ms))),
   h("ol", null, history.entries.map((entry) => (h(Entry, { entry: entry, history: history, start: start, end: end }))))));
 }
-export function HistoryOf({ namespace, name }) {
+export function LockHistory({ namespace, name }) {
  const [limit, setLimit] = useState(LIMIT);
  const { data, at, error } = usePoll("history", { namespace, name, limit }, POLL_MS);
  return (h("section", { class: "history" },
   h("h3", null,
    "History ",
-   h(Age, { at: at, error: error })),
-  !data && h(NoAnswer, { error: error }),
+   h(StaleNotice, { at: at, error: error })),
+  !data && h(Placeholder, { error: error }),
   data && data.entries.length > 0 && h(Timeline, { history: data }),
   data?.truncated && limit < LIMIT_MAX && (h("button", { type: "button", onClick: () => setLimit(LIMIT_MAX) }, "Show older entries")),
   data && (h("p", { class: "dim" },
    data.truncated ? `Showing the newest ${data.entries.length} entries. ` : !data.entries.length && "No recent holders. ",
    "This node's history starts at ",
-   timestamp(data.since_unix_ms, data.now_unix_ms),
+   formatTimestamp(data.since_unix_ms, data.now_unix_ms),
    ".")),
-  h(Command, { verb: "history", rest: operands(name) })));
+  h(Command, { subcommand: "history", rest: shellOperands(name) })));
 }

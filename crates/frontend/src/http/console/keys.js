@@ -1,13 +1,13 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
-import { go, route } from "./route.js";
+import { navigate, route } from "./route.js";
 export const VIEWS = [
  ["waits", "Contended"],
  ["locks", "All locks"],
  ["sessions", "Sessions"],
  ["cluster", "Cluster"],
 ];
-const KEYS = [
+const SHORTCUTS = [
  ["/", "Find a lock"],
  ["↓ ↑  or  j k", "Move through the list"],
  ["Enter", "Open"],
@@ -17,56 +17,56 @@ const KEYS = [
  ["?", "Show this help"],
 ];
 const openRow = () => document.querySelector('tr[aria-current="true"] [data-row]');
-function move(by) {
+function moveFocus(by) {
  const rows = [...document.querySelectorAll("[data-row]")];
  const focused = rows.indexOf(document.activeElement);
  const from = focused < 0 ? rows.indexOf(openRow()) : focused;
  rows[from < 0 ? 0 : Math.min(rows.length - 1, Math.max(0, from + by))]?.focus();
 }
-function close() {
+function closeLock() {
  const row = openRow();
  if (route.value.lock)
-  go({ lock: "" });
+  navigate({ lock: "" });
  requestAnimationFrame(() => row?.focus());
 }
-export function Keys() {
- const [isShown, show] = useState(false);
+export function KeyboardShortcuts() {
+ const [isShown, setShown] = useState(false);
  const dialog = useRef(null);
  useLayoutEffect(() => (isShown ? dialog.current.showModal() : undefined), [isShown]);
  useEffect(() => {
-  const press = (event) => {
+  const onKeyDown = (event) => {
    const target = event.target;
    if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]"))
     return;
    if (event.key === "Escape")
-    return target.matches("input") ? target.blur() : close();
+    return target.matches("input") ? target.blur() : closeLock();
    if (target.matches("input"))
     return;
-   const act = {
+   const action = {
     "/": () => document.querySelector("#find").select(),
-    j: () => move(1),
-    ArrowDown: () => move(1),
-    k: () => move(-1),
-    ArrowUp: () => move(-1),
+    j: () => moveFocus(1),
+    ArrowDown: () => moveFocus(1),
+    k: () => moveFocus(-1),
+    ArrowUp: () => moveFocus(-1),
     t: () => document.querySelector("[data-take]")?.click(),
-    "?": () => show(true),
+    "?": () => setShown(true),
    }[event.key];
    const view = VIEWS[Number(event.key) - 1];
-   if (!act && !view)
+   if (!action && !view)
     return;
    event.preventDefault();
-   if (act)
-    act();
+   if (action)
+    action();
    else
-    go({ view: view[0], lock: "" });
+    navigate({ view: view[0], lock: "" });
   };
-  addEventListener("keydown", press);
-  return () => removeEventListener("keydown", press);
+  addEventListener("keydown", onKeyDown);
+  return () => removeEventListener("keydown", onKeyDown);
  }, []);
- return (h("dialog", { ref: dialog, onClose: () => show(false), "aria-labelledby": "keys" },
+ return (h("dialog", { ref: dialog, onClose: () => setShown(false), "aria-labelledby": "keys" },
   h("form", { method: "dialog" },
    h("h2", { id: "keys" }, "Keyboard shortcuts"),
-   h("dl", { class: "keys" }, KEYS.map(([key, what]) => [h("dt", null, key), h("dd", null, what)])),
+   h("dl", { class: "keys" }, SHORTCUTS.map(([key, description]) => [h("dt", null, key), h("dd", null, description)])),
    h("footer", null,
     h("button", null, "Close")))));
 }

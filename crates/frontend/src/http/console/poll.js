@@ -1,78 +1,78 @@
-import { call, locked, reader, Refusal } from "./api.js";
+import { call, signInReason, readCredential, ApiError } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
-import { keepNamespace } from "./route.js";
-export const SILENT = "node unreachable";
-const NO_RIGHT = "your token has no access to this namespace: choose another one above";
-const PAUSE_MS_MAX = 30_000;
-const SOON_MS = 500;
-const wake = new EventTarget();
-export const askAgain = () => void wake.dispatchEvent(new Event("again"));
-document.addEventListener("visibilitychange", () => document.hidden || askAgain());
-addEventListener("online", askAgain);
-function inWords(error) {
- if (!(error instanceof Refusal))
-  return SILENT;
- return error.reason === "ACCESS_DENIED" ? NO_RIGHT : error.message;
+import { rememberNamespace } from "./route.js";
+export const UNREACHABLE_MESSAGE = "node unreachable";
+const ACCESS_DENIED_MESSAGE = "your token has no access to this namespace: choose another one above";
+const BACKOFF_MS_MAX = 30_000;
+const REFRESH_DELAY_MS = 500;
+const refreshEvents = new EventTarget();
+export const refreshAll = () => void refreshEvents.dispatchEvent(new Event("refresh"));
+document.addEventListener("visibilitychange", () => document.hidden || refreshAll());
+addEventListener("online", refreshAll);
+function describeError(error) {
+ if (!(error instanceof ApiError))
+  return UNREACHABLE_MESSAGE;
+ return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
-export function usePoll(path, body, everyMs) {
+export function usePoll(path, body, intervalMs) {
  const key = body ? JSON.stringify(body) : "";
- const token = reader.use();
- const [state, set] = useState({ key, at: 0 });
- const again = useRef(() => { });
+ const token = readCredential.use();
+ const [state, setState] = useState({ key, at: 0 });
+ const refresh = useRef(() => { });
  useEffect(() => {
   if (!key)
    return;
-  const ended = new AbortController();
+  const controller = new AbortController();
   let timer = 0;
   let failures = 0;
-  let isAsking = false;
-  let isWanted = false;
-  const isOver = () => ended.signal.aborted || token !== reader.value;
-  const ask = async () => {
+  let isInFlight = false;
+  let isRefreshPending = false;
+  const isObsolete = () => controller.signal.aborted || token !== readCredential.value;
+  const poll = async () => {
    clearTimeout(timer);
-   isWanted = isAsking;
-   if (isAsking || document.hidden || isOver())
+   isRefreshPending = isInFlight;
+   if (isInFlight || document.hidden || isObsolete())
     return;
-   isAsking = true;
-   const began = performance.now();
-   let pause = everyMs;
+   isInFlight = true;
+   const startedAt = performance.now();
+   let delayMs = intervalMs;
    try {
-    const asked = JSON.parse(key);
-    const data = await call(path, asked, token, ended.signal);
-    if (isOver())
+    const request = JSON.parse(key);
+    const data = await call(path, request, token, controller.signal);
+    if (isObsolete())
      return;
-    set({ key, data, at: performance.now() });
-    if (asked.namespace)
-     keepNamespace(asked.namespace);
+    setState({ key, data, at: performance.now() });
+    if (request.namespace)
+     rememberNamespace(request.namespace);
     if (failures)
-     askAgain();
+     refreshAll();
     failures = 0;
-    pause = Math.max(everyMs, 9 * (performance.now() - began));
+    delayMs = Math.max(intervalMs, 9 * (performance.now() - startedAt));
    }
    catch (error) {
-    if (isOver())
+    if (isObsolete())
      return;
-    const isLocked = error instanceof Refusal && error.status === 401;
-    if (isLocked)
-     locked.value = error.message;
-    const message = isLocked ? "sign-in required" : inWords(error);
-    set((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
-    pause = Math.min(PAUSE_MS_MAX, everyMs * 2 ** ++failures);
+    const needsSignIn = error instanceof ApiError && error.status === 401;
+    if (needsSignIn)
+     signInReason.value = error.message;
+    const message = needsSignIn ? "sign-in required" : describeError(error);
+    setState((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
+    delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
    }
    finally {
-    isAsking = false;
+    isInFlight = false;
    }
-   timer = setTimeout(ask, isWanted && !failures ? SOON_MS : pause);
+   timer = setTimeout(poll, isRefreshPending && !failures ? REFRESH_DELAY_MS : delayMs);
   };
-  again.current = ask;
-  wake.addEventListener("again", ask);
-  ask();
+  refresh.current = poll;
+  refreshEvents.addEventListener("refresh", poll);
+  poll();
   return () => {
    clearTimeout(timer);
-   ended.abort();
-   wake.removeEventListener("again", ask);
+   controller.abort();
+   refreshEvents.removeEventListener("refresh", poll);
   };
- }, [path, key, everyMs, token]);
+ }, [path, key, intervalMs, token]);
  const { data, at, error } = state.key === key ? state : { key, at: 0 };
- return { data, at, of: key, error, again: () => again.current() };
+ return { data, at, queryKey: key, error, refresh: () => refresh.current() };
 }

@@ -1,23 +1,23 @@
-import { lockId, Waits } from "./chain.js";
+import { lockId, WaitGraph } from "./chain.js";
 import { Events } from "./events.js";
 import { useMemo } from "./hooks.js";
 import { LockName } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { href, isAllNamespaces, route } from "./route.js";
 import { useChain } from "./search.js";
-import { useSteady } from "./steady.js";
-import { Span, Text } from "./text.js";
-import { counted } from "./words.js";
+import { useStableRows } from "./steady.js";
+import { Duration, Text } from "./text.js";
+import { pluralize } from "./words.js";
 const ROOTS_MAX = 10;
-function Holds({ link: { lock, holder }, isOpen }) {
+function HeldLock({ link: { lock, holder }, isOpen }) {
  const name = h(LockName, { lock: lock });
  return (h(Fragment, null,
   holder ? "holds" : "on",
   " ",
   isOpen ? name : h("a", { href: href({ namespace: lock.namespace, lock: lock.name }) }, name)));
 }
-export function ChainOf({ start, top }) {
- const { links, isCircle, isAll } = useChain(start, top);
+export function BlockingChain({ start, contended }) {
+ const { links, isCycle, isComplete } = useChain(start, contended);
  const [first] = start.lock.waiters;
  const count = start.lock.waiter_count;
  return (h(Fragment, null,
@@ -27,30 +27,30 @@ export function ChainOf({ start, top }) {
     first && h(Text, { of: first.owner }),
     h("small", null, count > 1 ? ` and ${count - 1} more are blocked by` : " is blocked by")),
    links.map((link, index) => {
-    const isRoot = index === links.length - 1 && !isCircle;
+    const isRoot = index === links.length - 1 && !isCycle;
     return (h("li", { key: lockId(link.lock), class: isRoot ? "at-root" : "" },
      link.holder ? h(Text, { of: link.holder.owner }) : link.lock.delay_left_ms ? "a lock delay" : "the queue",
      isRoot && link.holder && h("mark", null, "root blocker"),
      " ",
      h("small", null,
-      h(Holds, { link: link, isOpen: !index }),
+      h(HeldLock, { link: link, isOpen: !index }),
       isRoot && link.holder && (h(Fragment, null,
        " for ",
-       h(Span, { ms: link.holder.held_ms, at: link.at }))),
-      !isRoot && (link.isByName ? "; a client with the same owner name is blocked by" : " and is blocked by"))));
+       h(Duration, { ms: link.holder.held_ms, at: link.at }))),
+      !isRoot && (link.isMatchedByOwner ? "; a client with the same owner name is blocked by" : " and is blocked by"))));
    })),
-  isCircle && h("p", { class: "bad" }, "Deadlock. Force-release one of these locks to break it."),
-  isAll === undefined && h("p", { class: "dim" }, "Checking the remaining locks\u2026"),
-  isAll === false && h("p", { class: "dim" }, "Based on the 20,000 longest waits.")));
+  isCycle && h("p", { class: "bad" }, "Deadlock. Force-release one of these locks to break it."),
+  isComplete === undefined && h("p", { class: "dim" }, "Checking the remaining locks\u2026"),
+  isComplete === false && h("p", { class: "dim" }, "Based on the 20,000 longest waits.")));
 }
-export function Roots({ top }) {
- const shown = route.use();
+export function TopBlockers({ contended }) {
+ const current = route.use();
  const roots = useMemo(() => {
-  const pages = [{ locks: top.data?.locks ?? [], at: top.at }];
-  const waits = new Waits(pages);
+  const pages = [{ locks: contended.data?.locks ?? [], at: contended.at }];
+  const waits = new WaitGraph(pages);
   const found = new Map();
   for (const lock of pages[0].locks) {
-   const link = waits.chain({ lock, at: top.at }).links.at(-1);
+   const link = waits.chain({ lock, at: contended.at }).links.at(-1);
    if (!link.holder)
     continue;
    const root = found.get(link.holder.token) ?? { link, waiting: 0 };
@@ -58,19 +58,19 @@ export function Roots({ top }) {
    found.set(link.holder.token, root);
   }
   return [...found.values()].sort((one, other) => other.waiting - one.waiting).slice(0, ROOTS_MAX);
- }, [top.data]);
- const { rows, reading } = useSteady(roots, ({ link }) => link.holder.token, top.of);
+ }, [contended.data]);
+ const { rows, interactionHandlers } = useStableRows(roots, ({ link }) => link.holder.token, contended.queryKey);
  return (h("aside", { class: "panel roots", "aria-labelledby": "roots" },
-  h("h2", { id: "roots" }, rows.length || !top.data ? "Top blockers" : "Nothing is blocked"),
-  h("ol", { class: "chain", ...reading }, rows.map(({ item: { link, waiting }, isGone }) => (h("li", { key: link.holder.token, class: isGone ? "at-root gone" : "at-root" },
+  h("h2", { id: "roots" }, rows.length || !contended.data ? "Top blockers" : "Nothing is blocked"),
+  h("ol", { class: "chain", ...interactionHandlers }, rows.map(({ item: { link, waiting }, isRemoved }) => (h("li", { key: link.holder.token, class: isRemoved ? "at-root gone" : "at-root" },
    h("span", null,
     h(Text, { of: link.holder.owner }),
     " ",
     h("small", null,
-     h(Holds, { link: link }))),
-   h("small", null, counted(waiting, "waiter")))))),
+     h(HeldLock, { link: link }))),
+   h("small", null, pluralize(waiting, "waiter")))))),
   h("p", { class: "dim" },
    "Open a lock to see its queue and history, or to force-release it. ",
    h("span", { class: "of-keys" }, "Press ? for keyboard shortcuts.")),
-  top.data && !isAllNamespaces(shown) && h(Events, { namespace: shown.namespace, prefix: shown.find })));
+  contended.data && !isAllNamespaces(current) && h(Events, { namespace: current.namespace, prefix: current.find })));
 }

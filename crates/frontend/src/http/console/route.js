@@ -1,31 +1,31 @@
-import { Cell } from "./cell.js";
-const START = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
-const KEYS = Object.keys(START);
-function read() {
- const said = new URLSearchParams(location.hash.slice(1));
- return Object.fromEntries(KEYS.map((key) => [key, said.get(key) || START[key]]));
+import { Store } from "./cell.js";
+const DEFAULT_ROUTE = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
+const KEYS = Object.keys(DEFAULT_ROUTE);
+function parseRoute() {
+ const params = new URLSearchParams(location.hash.slice(1));
+ return Object.fromEntries(KEYS.map((key) => [key, params.get(key) || DEFAULT_ROUTE[key]]));
 }
-const KEPT = "leasehold.namespace";
-export const keepNamespace = (name) => sessionStorage.setItem(KEPT, name);
-const kept = sessionStorage.getItem(KEPT);
-if (!location.hash && kept && kept !== START.namespace)
- history.replaceState(null, "", `#${new URLSearchParams({ namespace: kept })}`);
-export const route = new Cell(read());
+const NAMESPACE_STORAGE_KEY = "leasehold.namespace";
+export const rememberNamespace = (name) => sessionStorage.setItem(NAMESPACE_STORAGE_KEY, name);
+const savedNamespace = sessionStorage.getItem(NAMESPACE_STORAGE_KEY);
+if (!location.hash && savedNamespace && savedNamespace !== DEFAULT_ROUTE.namespace)
+ history.replaceState(null, "", `#${new URLSearchParams({ namespace: savedNamespace })}`);
+export const route = new Store(parseRoute());
 addEventListener("hashchange", () => {
- route.value = read();
+ route.value = parseRoute();
 });
 export function href(change) {
  const next = { ...route.value, ...change };
- const said = KEYS.filter((key) => next[key] !== START[key]).map((key) => [key, next[key]]);
- return `#${new URLSearchParams(said)}`;
+ const params = KEYS.filter((key) => next[key] !== DEFAULT_ROUTE[key]).map((key) => [key, next[key]]);
+ return `#${new URLSearchParams(params)}`;
 }
 export const isAllNamespaces = ({ view, scope }) => view === "waits" && scope === "all";
-export const namespacesOf = (shown) => (isAllNamespaces(shown) ? { all_namespaces: true } : { namespace: shown.namespace });
-export function go(change) {
+export const namespacesOf = (current) => (isAllNamespaces(current) ? { all_namespaces: true } : { namespace: current.namespace });
+export function navigate(change) {
  location.hash = href(change);
- route.value = read();
+ route.value = parseRoute();
 }
-export function replace(change) {
+export function replaceRoute(change) {
  history.replaceState(null, "", href(change));
- route.value = read();
+ route.value = parseRoute();
 }

@@ -1,55 +1,55 @@
-import { call, reader } from "./api.js";
-import { lockId, Waits } from "./chain.js";
+import { call, readCredential } from "./api.js";
+import { lockId, WaitGraph } from "./chain.js";
 import { useEffect, useMemo, useRef, useState } from "./hooks.js";
 import { namespacesOf, route } from "./route.js";
 const PAGE_SIZE = 1_000;
 const PAGES_MAX = 20;
-const PAUSE_MS = 10_000;
-export function useChain(start, top) {
+const SEARCH_INTERVAL_MS = 10_000;
+export function useChain(start, contended) {
  const namespaces = namespacesOf(route.use());
  const [found, setFound] = useState();
  const latest = useRef(start);
  latest.current = start;
- const of = lockId(start.lock);
- const hasMore = !!top.data?.next_page_token;
+ const startId = lockId(start.lock);
+ const hasMore = !!contended.data?.next_page_token;
  useEffect(() => {
   if (!hasMore)
    return;
-  const ended = new AbortController();
+  const controller = new AbortController();
   let timer = 0;
   const search = async () => {
-   const began = performance.now();
+   const startedAt = performance.now();
    const pages = [];
    let token = "";
    while (token !== null && pages.length < PAGES_MAX) {
-    const wanted = { ...namespaces, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
-    const page = await call("locks", wanted, reader.value, ended.signal);
+    const request = { ...namespaces, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
+    const page = await call("locks", request, readCredential.value, controller.signal);
     pages.push({ locks: page.locks, at: performance.now() });
     token = page.next_page_token || null;
    }
    const { lock, at } = latest.current;
-   const { links } = new Waits([{ locks: [lock], at }, ...pages]).chain(latest.current);
-   if (ended.signal.aborted)
-    return began;
-   setFound({ of, pages: links.slice(1).map(({ lock, at }) => ({ locks: [lock], at })), isAll: token === null });
-   return began;
+   const { links } = new WaitGraph([{ locks: [lock], at }, ...pages]).chain(latest.current);
+   if (controller.signal.aborted)
+    return startedAt;
+   setFound({ startId, pages: links.slice(1).map(({ lock, at }) => ({ locks: [lock], at })), isComplete: token === null });
+   return startedAt;
   };
   const repeat = async () => {
-   const began = document.hidden ? 0 : await search().catch(() => 0);
-   const pause = Math.max(PAUSE_MS, began && 9 * (performance.now() - began));
-   if (!ended.signal.aborted)
-    timer = setTimeout(repeat, pause);
+   const startedAt = document.hidden ? 0 : await search().catch(() => 0);
+   const delayMs = Math.max(SEARCH_INTERVAL_MS, startedAt && 9 * (performance.now() - startedAt));
+   if (!controller.signal.aborted)
+    timer = setTimeout(repeat, delayMs);
   };
   repeat();
   return () => {
    clearTimeout(timer);
-   ended.abort();
+   controller.abort();
   };
- }, [namespaces.namespace, of, hasMore]);
- const deep = hasMore && found?.of === of ? found : undefined;
+ }, [namespaces.namespace, startId, hasMore]);
+ const searched = hasMore && found?.startId === startId ? found : undefined;
  const waits = useMemo(() => {
-  const first = { locks: top.data?.locks ?? [], at: top.at };
-  return new Waits([{ locks: [start.lock], at: start.at }, first, ...(deep?.pages ?? [])]);
- }, [start.lock, top.data, deep]);
- return { ...waits.chain(start), isAll: hasMore ? deep?.isAll : true };
+  const first = { locks: contended.data?.locks ?? [], at: contended.at };
+  return new WaitGraph([{ locks: [start.lock], at: start.at }, first, ...(searched?.pages ?? [])]);
+ }, [start.lock, contended.data, searched]);
+ return { ...waits.chain(start), isComplete: hasMore ? searched?.isComplete : true };
 }

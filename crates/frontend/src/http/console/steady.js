@@ -1,37 +1,37 @@
 import { useRef, useState } from "./hooks.js";
 const TOUCH_MS = 15_000;
-export function useSteady(items, name, of) {
- const shown = useRef({ of: "", rows: [] });
- const reader = useRef({ isPointing: false, hasFocus: false, touched: -TOUCH_MS });
- const [, redraw] = useState(0);
- const { isPointing, hasFocus, touched } = reader.current;
- const isRead = isPointing || hasFocus || performance.now() - touched < TOUCH_MS;
- let rows = items.map((item) => ({ item, isGone: false }));
- if (isRead && shown.current.of === of) {
-  const rest = new Map(items.map((item) => [name(item), item]));
+export function useStableRows(items, keyOf, queryKey) {
+ const shown = useRef({ queryKey: "", rows: [] });
+ const interaction = useRef({ isPointing: false, hasFocus: false, touchedAt: -TOUCH_MS });
+ const [, rerender] = useState(0);
+ const { isPointing, hasFocus, touchedAt } = interaction.current;
+ const isInteracting = isPointing || hasFocus || performance.now() - touchedAt < TOUCH_MS;
+ let rows = items.map((item) => ({ item, isRemoved: false }));
+ if (isInteracting && shown.current.queryKey === queryKey) {
+  const rest = new Map(items.map((item) => [keyOf(item), item]));
   const kept = shown.current.rows.map((row) => {
-   const item = rest.get(name(row.item));
-   rest.delete(name(row.item));
-   return item ? { item, isGone: false } : { item: row.item, isGone: true };
+   const item = rest.get(keyOf(row.item));
+   rest.delete(keyOf(row.item));
+   return item ? { item, isRemoved: false } : { item: row.item, isRemoved: true };
   });
-  rows = [...kept, ...[...rest.values()].map((item) => ({ item, isGone: false }))];
+  rows = [...kept, ...[...rest.values()].map((item) => ({ item, isRemoved: false }))];
  }
- shown.current = { of, rows };
+ shown.current = { queryKey, rows };
  const update = (change) => {
-  Object.assign(reader.current, change);
-  redraw((count) => count + 1);
+  Object.assign(interaction.current, change);
+  rerender((count) => count + 1);
  };
  return {
   rows,
-  hasMoved: rows.length !== items.length || rows.some(({ item }, at) => item !== items[at]),
+  isOutOfOrder: rows.length !== items.length || rows.some(({ item }, at) => item !== items[at]),
   sort: () => {
-   shown.current.of = "";
-   redraw((count) => count + 1);
+   shown.current.queryKey = "";
+   rerender((count) => count + 1);
   },
-  reading: {
+  interactionHandlers: {
    onPointerEnter: (event) => event.pointerType === "mouse" && update({ isPointing: true }),
    onPointerLeave: () => update({ isPointing: false }),
-   onPointerDown: (event) => event.pointerType !== "mouse" && update({ touched: performance.now() }),
+   onPointerDown: (event) => event.pointerType !== "mouse" && update({ touchedAt: performance.now() }),
    onFocusIn: () => update({ hasFocus: true }),
    onFocusOut: (event) => {
     const isInside = event.currentTarget.contains(event.relatedTarget);

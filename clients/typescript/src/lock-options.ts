@@ -1,4 +1,4 @@
-import type { Wish } from "./hold.js";
+import type { HoldSpec } from "./hold.js";
 
 /** The mode in which to acquire a lock. */
 export interface LockMode {
@@ -42,7 +42,7 @@ export interface LockOptions extends LockMode {
 /** Options without `ifAvailable`, so the result is never `null`. */
 export type WaitingOptions = LockOptions & { readonly ifAvailable?: false | undefined };
 
-const TTL_MS = 30_000;
+const DEFAULT_TTL_MS = 30_000;
 
 /** The fields that identify the requester. */
 interface Requester {
@@ -53,8 +53,8 @@ interface Requester {
 }
 
 /** Translates the arguments of an acquire into the fields of the HTTP API. */
-export function wish(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): Wish {
-  const { mode, permits, limit, metadata, actor, lockDelayMs, ttlMs = TTL_MS, ifAvailable = false } = options;
+export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): HoldSpec {
+  const { mode, permits, limit, metadata, actor, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false } = options;
   // A node says what else is wrong with a number. This client counts on that one itself.
   if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is not a positive number of milliseconds`);
   if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);
@@ -63,19 +63,19 @@ export function wish(locks: Wanted | readonly Wanted[], options: LockOptions, { 
     client,
     namespace,
     owner,
-    locks: listed(locks).map((lock) => (typeof lock === "string" ? { name: lock, mode, permits, limit } : lock)),
+    locks: toLockList(locks).map((lock) => (typeof lock === "string" ? { name: lock, mode, permits, limit } : lock)),
     metadata,
     actor,
     lock_delay_ms: lockDelayMs,
   };
-  return { fields, ttlMs: Math.round(ttlMs), waits: !ifAvailable };
+  return { fields, ttlMs: Math.round(ttlMs), shouldWait: !ifAvailable };
 }
 
 export function namesOf(locks: Wanted | readonly Wanted[]): string[] {
-  return listed(locks).map((lock) => (typeof lock === "string" ? lock : lock.name));
+  return toLockList(locks).map((lock) => (typeof lock === "string" ? lock : lock.name));
 }
 
-function listed(locks: Wanted | readonly Wanted[]): readonly Wanted[] {
+function toLockList(locks: Wanted | readonly Wanted[]): readonly Wanted[] {
   const list: readonly Wanted[] = Array.isArray(locks) ? locks : [locks as Wanted];
   for (const lock of list) if (lock === undefined || lock === null) throw new TypeError(`${lock} is not a valid lock name`);
   return list;

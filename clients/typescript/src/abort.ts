@@ -4,18 +4,18 @@ const listeners = new WeakMap<AbortSignal, Set<() => void>>();
  * Calls `act` when the signal aborts, until the function that it returns is called. Many waits may share one signal, and
  * Node.js takes more than ten listeners for a leak. So there is one for all.
  */
-export function onAbort(signal: AbortSignal, act: () => void): () => void {
-  let acts = listeners.get(signal);
-  if (acts === undefined) {
-    const all = new Set<() => void>();
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+  let callbacks = listeners.get(signal);
+  if (callbacks === undefined) {
+    const created = new Set<() => void>();
     signal.addEventListener("abort", () => {
-      for (const each of [...all]) each();
+      for (const listener of [...created]) listener();
     });
-    listeners.set(signal, all);
-    acts = all;
+    listeners.set(signal, created);
+    callbacks = created;
   }
-  acts.add(act);
-  return () => void acts.delete(act);
+  callbacks.add(callback);
+  return () => void callbacks.delete(callback);
 }
 
 /** Whether the signal has aborted as `AbortSignal.timeout` does. That limits queueing, and does not cancel a first attempt. */

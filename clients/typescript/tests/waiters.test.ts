@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { Hold } from "../src/hold.js";
 import { Locks } from "../src/index.js";
 import { Slots } from "../src/slots.js";
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
 for (const upgrade of ["accepts", "rejects"] as const) {
   test(`many waiters use few connections if the node ${upgrade} the upgrade`, async () => {
@@ -16,14 +16,14 @@ for (const upgrade of ["accepts", "rejects"] as const) {
     node.upgrade = upgrade;
     const locks = new Locks({ nodes: cluster.addresses, onWait() {} });
     const lock = await locks.acquire("tickets");
-    const visits = Array.from({ length: 200 }, () => locks.request("tickets", () => {}));
-    const polling = () => new Set(node.asked.filter(({ token, wait_ms }) => !token && wait_ms).map(({ id }) => id)).size;
-    await cluster.until(() => cluster.holds.size === 201 && polling() >= (upgrade === "accepts" ? 200 : 99));
+    const waiters = Array.from({ length: 200 }, () => locks.request("tickets", () => {}));
+    const polling = () => new Set(node.requests.filter(({ token, wait_ms }) => !token && wait_ms).map(({ id }) => id)).size;
+    await cluster.waitUntil(() => cluster.holds.size === 201 && polling() >= (upgrade === "accepts" ? 200 : 99));
     if (upgrade === "accepts") assert.equal(node.plainRequests, 0);
     else assert(polling() <= 100, `${polling()} long polls`);
     await lock.release();
-    await Promise.all(visits);
-    assert(node.connectionsAtOnce < 180, `${node.connectionsAtOnce} connections`);
+    await Promise.all(waiters);
+    assert(node.peakConnections < 180, `${node.peakConnections} connections`);
   });
 }
 
@@ -41,7 +41,7 @@ test("a free slot goes to the user that has waited longest", () => {
 test("a timeout does not cancel the first attempt", async () => {
   await using cluster = await FakeCluster.start(2);
   const nodes = cluster.addresses;
-  await cluster.nodes[0]?.end();
+  await cluster.nodes[0]?.stop();
   const acquire = () => {
     const stop = new AbortController();
     const lock = new Locks({ nodes }).acquire("orders", { signal: stop.signal });
@@ -52,12 +52,12 @@ test("a timeout does not cancel the first attempt", async () => {
   await assert.rejects(acquire(), { name: "TimeoutError" });
 });
 
-test("a closed connection is repeated at the same node without a pause, but only once", () => {
-  const hold = new Hold({ fields: { id: "1" }, ttlMs: 30_000, waits: true }, 2, 0);
-  hold.answered(hold.next(0)?.number ?? 0, { status: 200, text: '{"state": "waiting"}' }, 0);
-  hold.interrupted(hold.next(0)?.number ?? 0, "closed", 1);
+test("an interrupted request is retried once on the same node without backoff", () => {
+  const hold = new Hold({ fields: { id: "1" }, ttlMs: 30_000, shouldWait: true }, 2, 0);
+  hold.onResponse(hold.next(0)?.number ?? 0, { status: 200, text: '{"state": "waiting"}' }, 0);
+  hold.onInterruption(hold.next(0)?.number ?? 0, "closed", 1);
   const repeated = hold.next(1);
   assert.deepEqual([repeated?.node, repeated?.waitMs, hold.isFailing], [0, 0, false]);
-  hold.interrupted(repeated?.number ?? 0, "closed", 2);
+  hold.onInterruption(repeated?.number ?? 0, "closed", 2);
   assert.equal(hold.next(2)?.node, 1);
 });

@@ -4,35 +4,35 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { Locks } from "../src/index.js";
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
 const HOUR_MS = 3_600_000;
 
 /** Starts a wait. Resolves with its notice. */
-function notice(cluster: FakeCluster, signal: AbortSignal): Promise<string> {
+function firstWaitMessage(cluster: FakeCluster, signal: AbortSignal): Promise<string> {
   return new Promise((onWait, reject) => {
     new Locks({ nodes: cluster.addresses, onWait }).acquire("orders", { signal }).catch(reject);
   });
 }
 
-test("a long wait names the holder", async () => {
+test("the wait message names the holder", async () => {
   await using cluster = await FakeCluster.start(1);
   await using _held = await new Locks({ nodes: cluster.addresses, owner: "alice" }).acquire("orders");
   const stop = new AbortController();
-  const message = await notice(cluster, stop.signal).finally(() => stop.abort());
+  const message = await firstWaitMessage(cluster, stop.signal).finally(() => stop.abort());
   assert.equal(message, "waiting for orders: held by alice (use ifAvailable to skip the wait)");
 });
 
-test("a long wait names the node that fails", async () => {
+test("the wait message names the failing node", async () => {
   await using cluster = await FakeCluster.start(1);
   const [node] = cluster.nodes;
   assert(node);
-  node.manner = "has no leader";
+  node.behavior = "has no leader";
   const stop = new AbortController();
-  const message = await notice(cluster, stop.signal).finally(() => stop.abort());
+  const message = await firstWaitMessage(cluster, stop.signal).finally(() => stop.abort());
   assert(message.startsWith(`waiting for orders: retrying after a failure at http://${node.address}: `), message);
-  node.manner = "answers";
-  await cluster.until(() => cluster.holds.size > 0);
+  node.behavior = "responds";
+  await cluster.waitUntil(() => cluster.holds.size > 0);
 });
 
 test("atLeastMs keeps the lock after the work, until the signal aborts", async () => {
@@ -43,19 +43,19 @@ test("atLeastMs keeps the lock after the work, until the signal aborts", async (
   lock.check();
   stop.abort();
   await released;
-  await cluster.until(() => cluster.holder("report") === undefined);
+  await cluster.waitUntil(() => cluster.holder("report") === undefined);
 });
 
-test("atLeastMs ends when the time has passed", async () => {
+test("the lock is released once atLeastMs has elapsed", async () => {
   await using cluster = await FakeCluster.start(1);
   await new Locks({ nodes: cluster.addresses }).request("report", { atLeastMs: 50 }, () => {});
-  await cluster.until(() => cluster.holder("report") === undefined);
+  await cluster.waitUntil(() => cluster.holder("report") === undefined);
 });
 
 test("a loss during the wait for atLeastMs does not fail the work", async () => {
   await using cluster = await FakeCluster.start(1);
   const work = () => {
-    setImmediate(() => cluster.force("report", "stuck"));
+    setImmediate(() => cluster.forceRelease("report", "stuck"));
     return "done";
   };
   assert.equal(await new Locks({ nodes: cluster.addresses }).request("report", { atLeastMs: HOUR_MS }, work), "done");

@@ -8,40 +8,40 @@ import { test } from "node:test";
 import { AccessToken } from "../src/access-token.js";
 import { Host } from "../src/host.js";
 import { Locks } from "../src/index.js";
-import { nodeNetwork } from "../src/node-network.js";
+import { createNodeNetwork } from "../src/node-network.js";
 import { Request } from "../src/request.js";
-import { FakeCluster } from "./cluster.js";
+import { FakeCluster } from "./fake-cluster.js";
 
-test("a lock is kept while its node is gone and name servers are silent", async (context) => {
-  const told = new Set<string>();
-  let isSilent = false;
-  const real = dns.lookup;
+test("a held lock fails over while DNS lookups hang", async (context) => {
+  const resolvedNames = new Set<string>();
+  let isDnsHanging = false;
+  const originalLookup = dns.lookup;
   const lookup = async (name: string) => {
-    if (isSilent) await new Promise(() => {});
-    told.add(name);
+    if (isDnsHanging) await new Promise(() => {});
+    resolvedNames.add(name);
     return [{ address: "127.0.0.1", family: 4 }];
   };
   Object.assign(dns, { lookup });
   syncBuiltinESMExports();
   context.after(() => {
-    Object.assign(dns, { lookup: real });
+    Object.assign(dns, { lookup: originalLookup });
     syncBuiltinESMExports();
   });
   await using cluster = await FakeCluster.start(3);
   const nodes = cluster.addresses.map((address, number) => address.replace("127.0.0.1", `node-${number}.test`));
   await using lock = await new Locks({ nodes }).acquire("orders", { ttlMs: 12_000 });
-  await cluster.until(() => told.size === 3);
-  isSilent = true;
-  const used = cluster.nodes.find(({ asked }) => asked.length > 0);
-  await used?.end();
-  await cluster.until(() => cluster.nodes.some((node) => node !== used && node.asked.length > 0));
+  await cluster.waitUntil(() => resolvedNames.size === 3);
+  isDnsHanging = true;
+  const used = cluster.nodes.find(({ requests }) => requests.length > 0);
+  await used?.stop();
+  await cluster.waitUntil(() => cluster.nodes.some((node) => node !== used && node.requests.length > 0));
   lock.check();
 });
 
-test("a host keeps its addresses in order across lookups, and while its name is gone", async () => {
+test("a host keeps its address order across successful and failed lookups", async () => {
   const results = [["127.0.0.1", "127.0.0.2"], ["127.0.0.1", "127.0.0.2", "127.0.0.3"], undefined, ["127.0.0.4"]];
   const resolve = async () => results.shift() ?? Promise.reject(new Error("no such host"));
-  const network = { ...(await nodeNetwork(undefined)), resolve };
+  const network = { ...(await createNodeNetwork(undefined)), resolve };
   const host = new Host("http://locks.test", network, new AccessToken(undefined), { failed() {}, reportedRole() {} });
   const lookUp = async () => {
     host.refresh(0);

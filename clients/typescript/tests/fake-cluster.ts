@@ -11,10 +11,10 @@ import { text } from "node:stream/consumers";
 import { accept, frame } from "./websocket.js";
 
 /** The built client, from the place where the compiled tests are. */
-const CLIENT = new URL("../../dist/esm/", import.meta.url);
+const CLIENT_URL = new URL("../../dist/esm/", import.meta.url);
 
 /** How often waiting requests look for expired holds, at most. */
-const PASS_INTERVAL_MS = 10;
+const SWEEP_INTERVAL_MS = 10;
 
 interface HoldRequest {
   owner?: string;
@@ -32,18 +32,18 @@ interface Hold extends HoldRequest {
   reason: string;
   note?: string;
   token: string;
-  endsAt: number;
+  expiresAt: number;
 }
 
 /** What a port does with requests. `cuts` closes the connection, as a proxy does that is tired of an idle one. */
-export type Manner = "answers" | "hangs" | "cuts" | "has no leader" | "shows a page";
+export type Behavior = "responds" | "hangs" | "disconnects" | "has no leader" | "serves HTML";
 
 export class FakeCluster {
   readonly holds = new Map<string, Hold>();
   readonly nodes: FakeNode[] = [];
   readonly #watchers = new Set<() => void>();
-  #tokens = 0;
-  #passedAt = 0;
+  #lastToken = 0;
+  #sweptAt = 0;
   #releasesResumed: Promise<void> | undefined;
 
   static async start(nodes: number, tls?: ServerOptions): Promise<FakeCluster> {
@@ -57,12 +57,12 @@ export class FakeCluster {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.nodes.map((node) => node.end()));
+    await Promise.all(this.nodes.map((node) => node.stop()));
   }
 
   /** Waits until the table is as it should be. */
-  async until(isIt: () => boolean): Promise<void> {
-    while (!isIt()) await this.changed(50);
+  async waitUntil(condition: () => boolean): Promise<void> {
+    while (!condition()) await this.waitForChange(50);
   }
 
   holder(name: string): Hold | undefined {
@@ -70,10 +70,10 @@ export class FakeCluster {
   }
 
   /** Takes a lock away from its holder. */
-  force(name: string, note: string): void {
+  forceRelease(name: string, note: string): void {
     const hold = this.holder(name);
     if (hold) Object.assign(hold, { state: "lost", reason: "forced", note });
-    this.#pass();
+    this.#sweep();
   }
 
   /** Releases take effect only once the returned function is called. */
@@ -85,34 +85,34 @@ export class FakeCluster {
     return resume;
   }
 
-  async answer(path: string, request: HoldRequest, isGone: () => boolean): Promise<object> {
+  async reply(path: string, request: HoldRequest, isDisconnected: () => boolean): Promise<object> {
     if (path === "/v1/release") {
       await this.#releasesResumed;
       return this.#release(request.id);
     }
-    const hold = this.holds.get(request.id) ?? this.#enter(request);
-    hold.endsAt = Date.now() + hold.ttl_ms;
-    this.#pass();
+    const hold = this.holds.get(request.id) ?? this.#register(request);
+    hold.expiresAt = Date.now() + hold.ttl_ms;
+    this.#sweep();
     if (hold.state === "waiting" && request.wait_ms === undefined) {
       this.holds.delete(request.id);
       return { state: "refused", reason: "held", name: hold.locks[0]?.name, holders: [], waiters: 0 };
     }
     // It answers early only if there is news.
-    const isNews = hold.state === "lost" || (hold.state === "held" && request.token === undefined);
-    const answerAt = isNews ? 0 : Date.now() + Math.min(request.wait_ms ?? 0, hold.ttl_ms / 3);
+    const hasUpdate = hold.state === "lost" || (hold.state === "held" && request.token === undefined);
+    const respondAt = hasUpdate ? 0 : Date.now() + Math.min(request.wait_ms ?? 0, hold.ttl_ms / 3);
     const { state } = hold;
-    while (hold.state === state && Date.now() < answerAt && !isGone()) await this.changed(answerAt - Date.now());
-    return this.#told(hold);
+    while (hold.state === state && Date.now() < respondAt && !isDisconnected()) await this.waitForChange(respondAt - Date.now());
+    return this.#toResponse(hold);
   }
 
   /** Returns after the next change, or after this time. */
-  changed(waitMs: number): Promise<void> {
+  waitForChange(waitMs: number): Promise<void> {
     return new Promise((resolve) => {
       const wake = () => {
         clearTimeout(timer);
         this.#watchers.delete(wake);
         // One pass for each waiting request would take quadratic time, and starve the client in the same process.
-        if (performance.now() - this.#passedAt > PASS_INTERVAL_MS) this.#pass();
+        if (performance.now() - this.#sweptAt > SWEEP_INTERVAL_MS) this.#sweep();
         resolve();
       };
       const timer = setTimeout(wake, Math.min(waitMs, 50));
@@ -120,9 +120,9 @@ export class FakeCluster {
     });
   }
 
-  #enter(request: HoldRequest): Hold {
-    const isKnown = request.token !== undefined;
-    const hold: Hold = { ...request, state: isKnown ? "lost" : "waiting", reason: "unknown", token: "", endsAt: 0 };
+  #register(request: HoldRequest): Hold {
+    const isRenewal = request.token !== undefined;
+    const hold: Hold = { ...request, state: isRenewal ? "lost" : "waiting", reason: "unknown", token: "", expiresAt: 0 };
     this.holds.set(request.id, hold);
     return hold;
   }
@@ -131,34 +131,34 @@ export class FakeCluster {
     const hold = this.holds.get(id);
     if (hold?.state === "lost" && hold.reason !== "released") return { released: false, reason: hold.reason };
     const ended = { state: "lost", reason: "released" } as const;
-    this.holds.set(id, hold ? Object.assign(hold, ended) : { id, locks: [], ttl_ms: 0, token: "", endsAt: 0, ...ended });
-    this.#pass();
+    this.holds.set(id, hold ? Object.assign(hold, ended) : { id, locks: [], ttl_ms: 0, token: "", expiresAt: 0, ...ended });
+    this.#sweep();
     return { released: true };
   }
 
-  #told({ state, locks, token, ttl_ms, reason, note }: Hold): object {
+  #toResponse({ state, locks, token, ttl_ms, reason, note }: Hold): object {
     if (state === "waiting") return { state, ttl_ms, ahead: 1 };
     if (state === "lost") return { state, reason, note };
     return { state, ttl_ms, locks: locks.map(({ name }) => ({ name, mode: "exclusive", token })) };
   }
 
   /** Ends what is over, and grants what is free, in line. */
-  #pass(): void {
+  #sweep(): void {
     const before = JSON.stringify([...this.holds.values()].map(({ state }) => state));
     for (const hold of this.holds.values()) {
-      if (hold.state !== "lost" && Date.now() >= hold.endsAt) Object.assign(hold, { state: "lost", reason: "expired" });
+      if (hold.state !== "lost" && Date.now() >= hold.expiresAt) Object.assign(hold, { state: "lost", reason: "expired" });
     }
-    const taken = new Set<string>();
-    const inLine = [...this.holds.values()].sort((a, b) => Number(b.state === "held") - Number(a.state === "held"));
-    for (const hold of inLine.filter(({ state }) => state !== "lost")) {
-      if (hold.state === "waiting" && !hold.locks.some(({ name }) => taken.has(name))) {
-        this.#tokens += 1;
-        Object.assign(hold, { state: "held", token: String(this.#tokens) });
+    const unavailable = new Set<string>();
+    const queue = [...this.holds.values()].sort((a, b) => Number(b.state === "held") - Number(a.state === "held"));
+    for (const hold of queue.filter(({ state }) => state !== "lost")) {
+      if (hold.state === "waiting" && !hold.locks.some(({ name }) => unavailable.has(name))) {
+        this.#lastToken += 1;
+        Object.assign(hold, { state: "held", token: String(this.#lastToken) });
       }
-      for (const { name } of hold.locks) taken.add(name);
+      for (const { name } of hold.locks) unavailable.add(name);
     }
     const after = JSON.stringify([...this.holds.values()].map(({ state }) => state));
-    this.#passedAt = performance.now();
+    this.#sweptAt = performance.now();
     if (before !== after) for (const wake of [...this.#watchers]) wake();
   }
 }
@@ -176,7 +176,7 @@ async function reservedPort(): Promise<number> {
 
 class FakeNode {
   readonly #server: Server;
-  manner: Manner = "answers";
+  behavior: Behavior = "responds";
   upgrade: "accepts" | "rejects" | "hangs" | "drops" | "has a wrong hash" = "accepts";
   isLeader = true;
   /** The access token that it requires. */
@@ -186,11 +186,11 @@ class FakeNode {
   /** The length of each WebSocket message. */
   readonly messageBytes: number[] = [];
   readonly webSockets = new Set<Duplex>();
-  #open = 0;
+  #openConnections = 0;
   /** How many were open at once. */
-  connectionsAtOnce = 0;
+  peakConnections = 0;
   /** Bodies of the requests that came here. */
-  readonly asked: HoldRequest[] = [];
+  readonly requests: HoldRequest[] = [];
 
   private constructor(server: Server) {
     this.#server = server;
@@ -201,10 +201,10 @@ class FakeNode {
     node.#server.on("request", (request, response) => void node.#serve(cluster, request, response));
     node.#server.on("upgrade", (request, socket) => node.#upgrade(cluster, request, socket));
     node.#server.on("connection", (socket) => {
-      node.#open += 1;
-      node.connectionsAtOnce = Math.max(node.connectionsAtOnce, node.#open);
+      node.#openConnections += 1;
+      node.peakConnections = Math.max(node.peakConnections, node.#openConnections);
       socket.on("close", () => {
-        node.#open -= 1;
+        node.#openConnections -= 1;
       });
     });
     await once(node.#server.listen(await reservedPort(), "127.0.0.1"), "listening");
@@ -216,7 +216,7 @@ class FakeNode {
   }
 
   /** It is gone, with all its connections. */
-  async end(): Promise<void> {
+  async stop(): Promise<void> {
     if (!this.#server.listening) return;
     this.#server.close();
     this.#server.closeAllConnections();
@@ -230,7 +230,7 @@ class FakeNode {
     for (const socket of this.webSockets) socket.end(frame(0x88, Buffer.from([0x03, 0xf0])));
   }
 
-  #admits({ headers }: IncomingMessage): boolean {
+  #isAuthorized({ headers }: IncomingMessage): boolean {
     const offered = [headers.authorization, ...(headers["sec-websocket-protocol"]?.split(", ") ?? [])];
     return this.token === undefined || offered.includes(`Bearer ${this.token}`) || offered.includes(`leasehold.bearer.${this.token}`);
   }
@@ -244,7 +244,8 @@ class FakeNode {
     const send = (responses: object[]) => socket.write(frame(0x81, JSON.stringify({ leader: this.isLeader, responses })));
     if (this.upgrade === "hangs") socket.resume();
     else if (this.upgrade === "drops") socket.destroy();
-    else if (this.upgrade === "rejects" || !this.#admits(request)) socket.end(`HTTP/1.1 ${this.#admits(request) ? 404 : 401} No\r\n\r\n`);
+    else if (this.upgrade === "rejects" || !this.#isAuthorized(request))
+      socket.end(`HTTP/1.1 ${this.#isAuthorized(request) ? 404 : 401} No\r\n\r\n`);
     else {
       if (this.upgrade === "has a wrong hash") request.headers["sec-websocket-key"] = "";
       accept(request, socket, (message) => {
@@ -262,17 +263,17 @@ class FakeNode {
   }
 
   async #serve(cluster: FakeCluster, request: IncomingMessage, response: ServerResponse): Promise<void> {
-    if (request.method === "GET") return show(request.url ?? "", response);
-    const said = JSON.parse(await text(request)) as HoldRequest & { lock?: string; name?: string };
+    if (request.method === "GET") return servePage(request.url ?? "", response);
+    const fields = JSON.parse(await text(request)) as HoldRequest & { lock?: string; name?: string };
     if (request.url === "/v1/lock") {
-      const holder = cluster.holder(said.name ?? "");
+      const holder = cluster.holder(fields.name ?? "");
       return void response.end(JSON.stringify({ holders: holder ? [{ owner: holder.owner }] : [] }));
     }
     this.plainRequests += 1;
-    if (!this.#admits(request)) return void response.writeHead(401).end('{"reason": "UNAUTHENTICATED"}');
-    const body = said.lock === undefined ? said : { ...said, locks: [{ name: said.lock }] };
-    const answer = await this.#respond(cluster, request.url ?? "", body, request.socket);
-    if (answer) response.writeHead(answer.status).end(typeof answer.body === "string" ? answer.body : JSON.stringify(answer.body));
+    if (!this.#isAuthorized(request)) return void response.writeHead(401).end('{"reason": "UNAUTHENTICATED"}');
+    const body = fields.lock === undefined ? fields : { ...fields, locks: [{ name: fields.lock }] };
+    const reply = await this.#respond(cluster, request.url ?? "", body, request.socket);
+    if (reply) response.writeHead(reply.status).end(typeof reply.body === "string" ? reply.body : JSON.stringify(reply.body));
   }
 
   async #respond(
@@ -281,22 +282,22 @@ class FakeNode {
     request: HoldRequest,
     socket: Duplex,
   ): Promise<{ status: number; body: unknown } | undefined> {
-    this.asked.push(request);
-    if (this.manner === "hangs") return undefined;
-    if (this.manner === "cuts") return void socket.destroy();
-    if (this.manner === "shows a page") return { status: 200, body: "<html>Please log in</html>" };
-    if (this.manner === "has no leader") return { status: 503, body: { reason: "NO_LEADER", message: "no leader" } };
+    this.requests.push(request);
+    if (this.behavior === "hangs") return undefined;
+    if (this.behavior === "disconnects") return void socket.destroy();
+    if (this.behavior === "serves HTML") return { status: 200, body: "<html>Please log in</html>" };
+    if (this.behavior === "has no leader") return { status: 503, body: { reason: "NO_LEADER", message: "no leader" } };
     if (!/^\/v1\/(hold|release)$/.test(path)) return { status: 404, body: "" };
-    return { status: 200, body: await cluster.answer(path, request, () => socket.destroyed) };
+    return { status: 200, body: await cluster.reply(path, request, () => socket.destroyed) };
   }
 }
 
 /** Shows a page that has the built client as its global `locks`. */
-function show(path: string, response: ServerResponse): void {
+function servePage(path: string, response: ServerResponse): void {
   const page = `<!doctype html><title>locks</title><link rel="icon" href="data:,"><script type="module">
     import { Locks } from "/index.js";
     Object.assign(globalThis, { Locks, locks: new Locks() });
   </script>`;
   if (path === "/") response.writeHead(200, { "content-type": "text/html" }).end(page);
-  else response.writeHead(200, { "content-type": "text/javascript" }).end(readFileSync(new URL(`.${path}`, CLIENT)));
+  else response.writeHead(200, { "content-type": "text/javascript" }).end(readFileSync(new URL(`.${path}`, CLIENT_URL)));
 }

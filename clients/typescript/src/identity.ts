@@ -1,4 +1,4 @@
-import { builtin } from "./builtin.js";
+import { importBuiltin } from "./builtin.js";
 
 const ID_DIGITS = 32;
 /** One call for many ids, because each call costs microseconds. */
@@ -6,7 +6,7 @@ const RANDOM_BYTES = 1024;
 const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
 /** What a program knows of itself. */
-export interface Machine {
+export interface Identity {
   /** Names this program in the search for deadlocks. */
   readonly client: string;
   /** `user@host:pid`; undefined where a program cannot know that. */
@@ -15,33 +15,33 @@ export interface Machine {
   randomId(): string;
 }
 
-export async function thisMachine(): Promise<Machine> {
+export async function createIdentity(): Promise<Identity> {
   // Node.js 18 does not have it among its globals.
-  const source = globalThis.crypto ?? (await builtin("crypto")).webcrypto;
+  const source = globalThis.crypto ?? (await importBuiltin("crypto")).webcrypto;
   let [digits, used] = ["", 0];
   const randomId = () => {
-    if (used === digits.length) [digits, used] = [hex(source.getRandomValues(new Uint8Array(RANDOM_BYTES))), 0];
+    if (used === digits.length) [digits, used] = [toHex(source.getRandomValues(new Uint8Array(RANDOM_BYTES))), 0];
     used += ID_DIGITS;
     return digits.slice(used - ID_DIGITS, used);
   };
-  return { client: randomId(), owner: await owner(), randomId };
+  return { client: randomId(), owner: await defaultOwner(), randomId };
 }
 
-function hex(bytes: Uint8Array): string {
+function toHex(bytes: Uint8Array): string {
   let digits = "";
   for (const byte of bytes) digits += HEX[byte];
   return digits;
 }
 
-async function owner(): Promise<string | undefined> {
+async function defaultOwner(): Promise<string | undefined> {
   // Deno would ask its user for permissions.
   if (!globalThis.process?.versions?.node || "Deno" in globalThis) return undefined;
-  const { hostname, userInfo } = await builtin("os");
-  return `${userName(userInfo)}@${hostname()}:${process.pid}`;
+  const { hostname, userInfo } = await importBuiltin("os");
+  return `${currentUserName(userInfo)}@${hostname()}:${process.pid}`;
 }
 
 /** Containers often run as a user who has none. */
-function userName(userInfo: () => { readonly username: string }): string {
+function currentUserName(userInfo: () => { readonly username: string }): string {
   try {
     return userInfo().username;
   } catch {
