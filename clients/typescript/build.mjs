@@ -1,4 +1,4 @@
-// Compiles the package to dist: esm for `import`, cjs for `require`.
+// Compiles the package into dist/esm for `import` and dist/cjs for `require`.
 
 import { execFileSync, execSync } from "node:child_process";
 import { copyFileSync, existsSync, rmSync, writeFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 
 const here = dirname(fileURLToPath(import.meta.url));
 process.chdir(here);
-// `npm install FOLDER` runs this script without installing the compiler first.
+// `npm install DIRECTORY` runs this script without installing the compiler first.
 if (!existsSync("node_modules/typescript")) {
   execSync("npm ci --prefix . --include=dev --global=false --ignore-scripts --no-audit --no-fund", { stdio: "inherit" });
 }
@@ -18,6 +18,6 @@ rmSync("dist", { recursive: true, force: true });
 for (const project of ["tsconfig.json", "tsconfig.cjs.json"]) {
   execFileSync(process.execPath, [tsc, "-p", project], { stdio: "inherit" });
 }
-// The package is one of ES modules, but for this folder.
+// The package has `"type": "module"`, so the CommonJS build needs an override.
 writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 copyFileSync("../../LICENSE", "LICENSE");

@@ -1,5 +1,5 @@
-// Packs the built package into the folder given as an argument, or into this one. Unlike `npm pack`, it leaves out the scripts of
-// package.json: they cannot run without the sources, and npm warns about them on every install.
+// Packs the built package into the directory given as an argument (default: this one). Unlike `npm pack`, this script omits the `scripts`
+// of package.json: they cannot run without the sources, and npm warns about them on every install.
 
 import { execSync } from "node:child_process";
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";

@@ -1,4 +1,5 @@
-// What the nodes answer: docs/http.md. It is the JSON of `leasehold … -o json`. Tokens have 64 bits, so they are text.
+// Types and calls for the HTTP API in docs/http.md. Responses match the output of `leasehold … -o json`. Fencing tokens are 64-bit
+// integers, so they are encoded as strings.
 
 import { Store } from "./cell.js";
 
@@ -113,7 +114,7 @@ export interface WatchEvent {
   note?: string | null;
 }
 
-/** A node has said no. Any other error means that none answered. */
+/** An error response. Any other error from a call means that no response arrived. */
 export class ApiError extends Error {
   constructor(
     readonly status: number,
@@ -124,7 +125,7 @@ export class ApiError extends Error {
   }
 }
 
-/** A token or password, kept for this tab alone. */
+/** A token or password, stored only for this tab. */
 export class Credential extends Store<string> {
   constructor(private readonly key: string) {
     super(sessionStorage.getItem(key) ?? "");
@@ -136,19 +137,19 @@ export class Credential extends Store<string> {
   }
 }
 
-/** Sent with every read, once the cluster has asked for it. */
+/** Sent with every read once the user has signed in. */
 export const readCredential = new Credential("leasehold.read");
-/** Sent with what takes a lock away. */
+/** Sent with force-release and session close requests. */
 export const adminCredential = new Credential("leasehold.admin");
-/** Why the cluster lets nobody read without a token. */
+/** The reason why the user must sign in, or an empty string. */
 export const signInReason = new Store("");
 
-/** A call that a node has not answered by then counts as unanswered. A node without a leader waits for one for 5 s. */
+/** Must exceed the 5 s for which a node without a leader waits for an election. */
 const REQUEST_TIMEOUT_MS = 15_000;
 
 export async function send(path: string, body: object, credential: string, signal?: AbortSignal): Promise<Response> {
   const headers: Record<string, string> = { "content-type": "application/json" };
-  // A header has bytes, so other letters go as UTF-8.
+  // Header values are byte strings, so encode the credential as UTF-8.
   const bytes = String.fromCharCode(...new TextEncoder().encode(credential));
   if (bytes) headers["authorization"] = `Bearer ${bytes}`;
   const response = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
@@ -158,7 +159,7 @@ export async function send(path: string, body: object, credential: string, signa
   try {
     error = { ...error, ...JSON.parse(text) };
   } catch {
-    // A proxy, or another part of the node: its text is the message.
+    // The body is not JSON, for example because it comes from a proxy. Use its text as the message.
   }
   throw new ApiError(response.status, error.reason, error.message);
 }

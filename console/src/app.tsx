@@ -13,7 +13,7 @@ import { escapeInvisible } from "./words.js";
 
 const POLL_MS = 3_000;
 
-/** Asks for a token, once the cluster lets nobody read without one. */
+/** Prompts for an access token when the cluster requires one. */
 function SignInForm({ reason }: { reason: string }) {
   const [token, setToken] = useState("");
   const open = (event: Event) => {
@@ -34,7 +34,7 @@ function SignInForm({ reason }: { reason: string }) {
   );
 }
 
-/** Finds locks by how their names begin. Enter opens the lock with exactly this name, also one that nobody holds. */
+/** Filters locks by name prefix. Enter opens the lock with exactly that name, even if it is not held. */
 function SearchBox() {
   const { view, find } = route.use();
   const [text, setText] = useState(find);
@@ -90,10 +90,10 @@ function NamespaceInput() {
   );
 }
 
-/** A key for what must begin anew when one of these changes. */
+/** Builds a key that remounts a component whenever one of the parts changes. */
 const keyOf = (...parts: string[]) => JSON.stringify(parts);
 
-/** What a token lets see. It is not there while another one is asked for, so nothing stays that the one before let see. */
+/** The main content. It is unmounted during sign-in, which discards all data loaded with the previous token. */
 function MainView({ cluster }: { cluster: Poll<Cluster> }) {
   const current = route.use();
   const { view, namespace, find, lock } = current;

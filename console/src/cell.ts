@@ -1,6 +1,6 @@
 import { useLayoutEffect, useState } from "./hooks.js";
 
-/** A value that is the same for the whole page. Components that `use` it are drawn again when it changes. */
+/** A page-wide observable value. Components that call `use` re-render when it changes. */
 export class Store<T> {
   private readonly subscribers = new Set<() => void>();
 

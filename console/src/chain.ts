@@ -2,22 +2,22 @@
 
 import type { Holder, Lock, Waiter } from "./api.js";
 
-/** A lock that somebody waits for, and when that was true. */
+/** The state of a lock, and the time at which it was fetched. */
 export interface LockSnapshot {
   lock: Lock;
   at: number;
 }
 
 export interface Link extends LockSnapshot {
-  /** Who waits for the next lock, or is at the root. None holds the lock during a lock-delay. */
+  /** The holder that waits for the next lock, or the root blocker. Undefined if the lock has no holder, as during a lock delay. */
   holder?: Holder | undefined;
-  /** Its wait was found by its name alone, which others may have, too. */
+  /** Whether the holder's wait was matched only by owner name, which other clients may share. */
   isMatchedByOwner: boolean;
 }
 
 export interface Chain {
   links: Link[];
-  /** The last holder waits for a lock that stands further up. */
+  /** Whether the last holder waits for a lock earlier in the chain. */
   isCycle: boolean;
 }
 
@@ -35,9 +35,12 @@ interface HolderHop {
   next: NextHop | undefined;
 }
 
-/** Answers of several moments are put together. What is older than the time between them was true at one moment. */
+/**
+ * Minimum age of the holds and waits that close a cycle. The graph combines responses fetched at different times, so newer ones may never
+ * have coexisted.
+ */
 const SETTLED_MS = 10_000;
-/** Of waits with the same owner only so many are looked at: hundreds of workers may have one name. */
+/** Maximum number of waits indexed per owner name. Hundreds of workers may share one name. */
 const SAME_OWNER_MAX = 20;
 
 /** Identifies a lock across namespaces. */
@@ -47,12 +50,12 @@ function partyKey(lease: string | null, actor: string | null): string {
   return lease ? `${lease}\n${actor ?? ""}` : "";
 }
 
-/** The waits of some locks, to be found by who waits. */
+/** An index of the waits on a set of locks, keyed by waiter. */
 export class WaitGraph {
   private readonly byParty = new Map<string, QueueEntry>();
   private readonly byOwner = new Map<string, QueueEntry[]>();
 
-  /** If a lock is in several answers, the first one counts. */
+  /** If a lock appears in several pages, the first occurrence is used. */
   constructor(pages: { locks: Lock[]; at: number }[]) {
     const seen = new Set<string>();
     for (const { locks, at } of pages) {
@@ -72,18 +75,21 @@ export class WaitGraph {
     else if (entries.length < SAME_OWNER_MAX) entries.push(entry);
   }
 
-  /** What a holder waits for. A lock that was `passed` counts only if it surely is the same party that waits for it, and has for long. */
+  /**
+   * Returns the wait that blocks `holder`, if any. A wait on a `visited` lock counts only if lease and actor match exactly and both the
+   * hold and the wait are older than `SETTLED_MS`.
+   */
   private next(holder: Holder, visited: Set<string>): NextHop | undefined {
     const exact = this.byParty.get(partyKey(holder.lease, holder.actor));
     const isSettled = exact && Math.min(exact.waiter.waited_ms, holder.held_ms) > SETTLED_MS;
     if (exact && (isSettled || !visited.has(lockId(exact.lock)))) return { entry: exact, isMatchedByOwner: false };
-    // Two actors are two parties, whatever their owner.
+    // Different actors are different parties, even if they have the same owner.
     const isOtherActor = (waiter: Waiter) => waiter.actor && holder.actor && waiter.actor !== holder.actor;
     const entry = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !visited.has(lockId(lock)) && !isOtherActor(waiter));
     return entry && { entry, isMatchedByOwner: !holder.actor || entry.waiter.actor !== holder.actor };
   }
 
-  /** From a lock to the holder at the root, whom nobody keeps waiting. */
+  /** Follows the chain from a lock to its root blocker: the holder that is not itself waiting. */
   chain(start: LockSnapshot): Chain {
     const links: Link[] = [];
     const visited = new Set<string>();

@@ -10,12 +10,11 @@ interface HealthSummary {
   text: string;
 }
 
-/** Whether the cluster is well, in a few words. */
 function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
   const { nodes, leader, trouble, failures_tolerated: tolerated } = data;
-  // What to do about it stands in the view of the cluster.
+  // Show only the first sentence. The cluster view shows the advice that follows it.
   if (trouble || leader === null) return { tone: "bad", text: trouble?.split(". ")[0] ?? "No leader" };
   const diverged = nodes.find((node) => node.differs_at !== null);
   if (diverged) return { tone: "bad", text: `Node ${diverged.id} has diverged` };
@@ -27,7 +26,7 @@ function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
   return tolerated ? { tone: "good", text: `Healthy: ${tolerance}` } : { tone: "warn", text: `Degraded: ${tolerance}` };
 }
 
-/** The consoles of other machines, for when this node is gone or cut off: they are likely at the same port. */
+/** Links to the consoles of other nodes, for when this node is down or partitioned. Assumes that they use the same port. */
 function OtherNodeLinks({ nodes }: { nodes: Node[] }) {
   const hosts = nodes.map(({ id, address }) => ({ id, host: address.replace(/:\d+$/, "") }));
   const others = hosts.filter(({ host }) => host && host !== location.hostname && !/^(127\.|localhost)/.test(host));
@@ -42,7 +41,7 @@ function OtherNodeLinks({ nodes }: { nodes: Node[] }) {
   );
 }
 
-/** The nodes in the head of the page: the leader is filled, a silent one is struck out. */
+/** The cluster status in the page header. The leader's badge is filled, and unreachable nodes are struck through. */
 export function Health({ cluster }: { cluster: Poll<Cluster> }) {
   const { tone, text } = summarizeHealth(cluster);
   return (

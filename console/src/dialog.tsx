@@ -4,19 +4,19 @@ import { h, type ComponentChildren } from "./preact.js";
 
 interface DialogProps {
   title: ComponentChildren;
-  /** What will happen. */
+  /** A description of the consequences. */
   children: ComponentChildren;
-  /** The command that does the same. */
+  /** Renders the equivalent CLI command. */
   command: (reason: string) => ComponentChildren;
-  /** On the button that does it. */
+  /** The label of the confirm button. */
   label: string;
-  /** The reason is told to this one. None: no reason is asked for. */
+  /** The owner who will see the reason. If omitted, the dialog has no reason field. */
   reasonRecipient?: ComponentChildren;
   run: (credential: string, reason: string) => Promise<void>;
   onClose: () => void;
 }
 
-/** Asks before something is taken from somebody, and for what gives the right to do so. */
+/** A confirmation dialog for a destructive action. Prompts for an admin credential if needed. */
 export function Dialog({ title, children, command, label, reasonRecipient, run, onClose }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [reason, setReason] = useState("");
@@ -26,7 +26,7 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
   const [isBusy, setBusy] = useState(false);
   useLayoutEffect(() => dialog.current!.showModal(), []);
   useLayoutEffect(() => {
-    // The one that was given was not enough.
+    // Focus the credential field when it appears, unless the reason is still missing.
     if (needsSecret && (reason || !reasonRecipient)) dialog.current!.querySelector<HTMLElement>("[name=secret]")!.focus();
   }, [needsSecret]);
   const submit = async (event: Event) => {
@@ -38,7 +38,7 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
     try {
       await run(credential, reason.trim());
       if (secret) adminCredential.save(credential);
-      // It may show more than the token that was enough to read.
+      // Use the admin credential for reads too, because it may have wider access.
       if (secret && readCredential.value) readCredential.save(credential);
       dialog.current?.close();
     } catch (error) {

@@ -6,11 +6,11 @@ import { Text } from "./text.js";
 import { describeEndReason } from "./words.js";
 
 const SHOWN_MAX = 100;
-/** More than so many events in a second are too many to read, and for a node to send to a page. */
+/** Events per second above which the stream is paused. Higher rates are unreadable and put needless load on the node. */
 const RATE_MAX = 500;
 const BACKOFF_MS_MAX = 30_000;
 
-/** What stands before and after the lock. */
+/** The text before and after the lock name, by event type. */
 const EVENT_PHRASES: Record<string, [string, string?]> = {
   queued: ["queued for"],
   granted: ["acquired"],
@@ -29,7 +29,10 @@ interface EventRow extends WatchEvent {
   time: string;
 }
 
-/** Reads server-sent events until they end. EventSource can neither POST nor send a token. */
+/**
+ * Reads server-sent events until the stream ends. `EventSource` cannot be used, because it supports neither POST nor an authorization
+ * header.
+ */
 async function streamEvents(target: object, handleEvent: (event: WatchEvent) => void, signal: AbortSignal): Promise<void> {
   const response = await send("events", target, readCredential.value, signal);
   const text = response.body!.pipeThrough(new TextDecoderStream()).getReader();
@@ -44,7 +47,7 @@ async function streamEvents(target: object, handleEvent: (event: WatchEvent) => 
   }
 }
 
-/** Who waits again keeps its place: that is no news. */
+/** Returns whether to display an event. Repeated `queued` events are skipped, because the waiter keeps its queue position. */
 function shouldShow(event: WatchEvent, waiting: Set<string>): boolean {
   const waiterKey = `${event.lease ?? ""}\n${event.owner ?? ""}`;
   if (event.type !== "queued") {
@@ -85,18 +88,18 @@ function EventLine({ line, showsLockName }: { line: EventRow; showsLockName: boo
 
 interface EventsProps {
   namespace: string;
-  /** One lock. Otherwise all whose names begin with `prefix`. */
+  /** The lock to watch. If omitted, all locks whose names start with `prefix` are watched. */
   name?: string;
   prefix?: string;
-  /** Is called after each change. */
+  /** Called after each displayed event. */
   onEvent?: () => void;
 }
 
-/** What happens from now on. */
+/** A live feed of events, starting when the component mounts. */
 export function Events({ namespace, name, prefix, onEvent }: EventsProps) {
   const [lines, setLines] = useState<EventRow[]>([]);
   const [isThrottled, setThrottled] = useState(false);
-  /** What stays while the pointer is there. */
+  /** The lines to keep showing while the pointer is over the list. */
   const [frozenLines, setFrozenLines] = useState<EventRow[]>();
   const onEventRef = useRef(onEvent);
   onEventRef.current = onEvent;
@@ -121,12 +124,12 @@ export function Events({ namespace, name, prefix, onEvent }: EventsProps) {
     const start = async () => {
       stream.abort();
       clearTimeout(timer);
-      // A hidden page needs none, and a browser has few connections for all its tabs.
+      // Do not stream while the page is hidden, because all tabs share the browser's few connections per host.
       if (document.hidden) return;
       const { signal } = (stream = new AbortController());
       const target = { namespace, ...(name ? { name } : prefix && { prefix }), ...(after && { after }) };
       await streamEvents(target, handleEvent, signal).catch((error) => {
-        // The node has forgotten what followed: go on from now.
+        // The node no longer has the events after that revision, so resume from the present.
         if (error instanceof ApiError && error.status < 500) after = undefined;
       });
       if (!signal.aborted) timer = setTimeout(start, Math.min(BACKOFF_MS_MAX, 1_000 * 2 ** failures++));

@@ -8,13 +8,13 @@ import { describeEndReason, shellOperands, formatDuration } from "./words.js";
 
 /** Each request makes the node scan its recent events. */
 const POLL_MS = 5_000;
-/** The number of entries at first, and after "Show older entries". */
+/** The number of entries loaded initially, and after "Show older entries". */
 const [LIMIT, LIMIT_MAX] = [20, 1_000];
 
-/** Reasons that mean something else for a wait. An HTTP client leaves the queue by releasing its hold. */
+/** Labels for end reasons that have a different meaning for a wait. An HTTP client leaves the queue by releasing its hold. */
 const WAIT_END_LABELS: Record<string, string> = { expired: "timed out", released: "cancelled" };
 
-/** The local time, with the date unless it is today's. */
+/** Formats a timestamp in local time. The date is omitted if it is today. */
 function formatTimestamp(unixMs: number, nowUnixMs: number): string {
   const time = new Date(unixMs);
   const isToday = time.toDateString() === new Date(nowUnixMs).toDateString();
@@ -24,7 +24,7 @@ function formatTimestamp(unixMs: number, nowUnixMs: number): string {
 
 const formatPreciseDuration = (ms: number) => (ms < 1_000 ? `${ms} ms` : formatDuration(ms));
 
-/** When an entry was queued, acquired and ended. A start that the node no longer knows is drawn at the start of the history. */
+/** Returns when an entry was queued, acquired and ended. If the node no longer has the acquire time, the start of the history is used. */
 function phaseTimes(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History) {
   const ended = entry.ended_unix_ms ?? now_unix_ms;
   const acquired = entry.token ? (entry.acquired_unix_ms ?? since_unix_ms) : ended;

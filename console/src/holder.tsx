@@ -4,17 +4,16 @@ import { formatMode } from "./list.js";
 import { h } from "./preact.js";
 import { Duration, Text } from "./text.js";
 
-/** An answer takes its time, so the same end of a lease seems to move by as much. */
+/** Tolerance for response latency, which makes the same expiry time appear to vary between polls. */
 const JITTER_MS = 500;
 
-/** What was seen of the lease of a holder. */
 interface ObservedLease {
   end: number;
-  /** When it was renewed, and for how long. None: not since the lock is open. */
+  /** The time and TTL of the last renewal. Undefined if none has been observed since the lock was opened. */
   renewed?: { at: number; ttl: number };
 }
 
-/** Tells when holders were seen to renew: their leases end later than in the answer before. */
+/** Returns a lookup for each holder's last renewal. A renewal is inferred when the lease expires later than in the previous response. */
 export function useRenewals(holders: Holder[], at: number): (holder: Holder) => ObservedLease["renewed"] {
   const leases = useRef(new Map<string, ObservedLease>()).current;
   for (const { token, left_ms } of holders) {
@@ -33,7 +32,7 @@ interface HolderCardProps {
   onForceRelease: () => void;
 }
 
-/** Who has the lock, since when, and whether it is alive. */
+/** Shows a holder, how long it has held the lock, and whether it is still renewing. */
 export function HolderCard({ holder, at, renewed, onForceRelease }: HolderCardProps) {
   const { token, lease, actor, metadata, value, value_hex } = holder;
   const details = { token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
@@ -46,7 +45,7 @@ export function HolderCard({ holder, at, renewed, onForceRelease }: HolderCardPr
         {formatMode(holder)} has held this lock for <Duration ms={holder.held_ms} at={at} />
       </p>
       {renewed ? (
-        // Clients renew three times as often as they must.
+        // Clients renew at least three times per TTL, so a lease in its last third has missed a renewal.
         <p class={holder.left_ms > renewed.ttl / 3 ? "good" : "bad"}>
           {holder.left_ms > renewed.ttl / 3 ? "Active" : "Not renewing"}: last renewed <Duration ms={0} at={renewed.at} isLocal /> ago,
           expires in <Duration ms={holder.left_ms} at={at} isCountdown />

@@ -19,10 +19,10 @@ const SHORTCUTS = [
   ["?", "Show this help"],
 ];
 
-/** The row of the open lock. */
+/** Returns the row of the open lock. */
 const openRow = () => document.querySelector<HTMLElement>('tr[aria-current="true"] [data-row]');
 
-/** Moves the focus by some rows, from where it is in the list, or from the open lock. */
+/** Moves the focus `by` rows, starting from the focused row or else from the open lock. */
 function moveFocus(by: number): void {
   const rows = [...document.querySelectorAll<HTMLElement>("[data-row]")];
   const focused = rows.indexOf(document.activeElement as HTMLElement);
@@ -33,7 +33,7 @@ function moveFocus(by: number): void {
 function closeLock(): void {
   const row = openRow();
   if (route.value.lock) navigate({ lock: "" });
-  // On a narrow screen the list is back by then.
+  // Wait one frame, because on a narrow screen the list is hidden until the panel closes.
   requestAnimationFrame(() => row?.focus());
 }
 

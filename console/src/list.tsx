@@ -11,7 +11,7 @@ import { shellOperands } from "./words.js";
 export const PAGE_SIZE = 100;
 const POLL_MS = 3_000;
 
-/** ` shared`, ` 2 of 5 permits`; nothing for an exclusive holder. */
+/** Formats a mode as a suffix such as ` shared` or ` 2 of 5 permits`. Returns an empty string for exclusive mode. */
 export function formatMode({ mode, permits, limit }: { mode: string; permits?: number; limit?: number }): string {
   return mode === "exclusive" ? "" : mode === "permits" ? ` ${permits} of ${limit} permits` : ` ${mode}`;
 }
@@ -40,7 +40,7 @@ function HeldBy({ lock, at }: { lock: Lock; at: number }) {
   );
 }
 
-/** The name of a lock, after its namespace if several are listed. */
+/** The name of a lock, prefixed with its namespace when all namespaces are listed. */
 export function LockName({ lock }: { lock: Lock }) {
   return (
     <>
@@ -59,14 +59,14 @@ interface LockRowProps {
   at: number;
   isRemoved: boolean;
   isFirst: boolean;
-  /** Who is at the root of the chain, if that is another one than the holder. */
+  /** The root blocker, if it is not the lock's own holder. */
   root: Holder | undefined;
 }
 
 function LockRow({ lock, at, isRemoved, isFirst, root }: LockRowProps) {
   const isOpen = route.value.lock === lock.name && route.value.namespace === lock.namespace;
   const link = href({ namespace: lock.namespace, lock: lock.name });
-  // The link itself can also open another tab.
+  // Leave clicks on the link to the browser, so that it can be opened in a new tab.
   const open = (event: Event) => {
     if (getSelection()?.isCollapsed && !(event.target as Element).closest("a")) location.hash = link;
   };
@@ -88,7 +88,7 @@ function LockRow({ lock, at, isRemoved, isFirst, root }: LockRowProps) {
   );
 }
 
-/** A page of locks, of one view, namespace and search. `top` has the first page of those that are waited for the longest. */
+/** One page of locks for the current view, namespace and search. `contended` polls the first page of locks by longest wait. */
 export function LockList({ contended }: { contended: Poll<Locks> }) {
   const current = route.use();
   const { view, find } = current;
@@ -167,7 +167,7 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
   );
 }
 
-/** Leads through pages. Each has a token, which the page before tells. */
+/** Previous and Next buttons. `pages` is the stack of page tokens that led to the current page. */
 export function Pagination({
   pages,
   next,
@@ -184,7 +184,7 @@ export function Pagination({
         Previous
       </button>
       <span>Page {pages.length + 1}</span>
-      {/* While a page is asked for, the button keeps the focus. */}
+      {/* Stays enabled while a page is loading, so that it keeps the focus. */}
       <button type="button" disabled={!next && next !== undefined} onClick={() => next && onChange([...pages, next])}>
         Next
       </button>

@@ -13,10 +13,10 @@ import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { describeEndReason, shellOperands, shellQuote } from "./words.js";
 
 const POLL_MS = 3_000;
-/** Of a crowd, so many are shown at first. */
+/** The number of holders or waiters shown until the list is expanded. */
 const COLLAPSED_COUNT = 10;
 
-/** A part that never gets lower, so that what stands below it does not jump up. */
+/** A section whose height never decreases, so that the content below it does not jump. */
 function NonShrinkingSection({ children }: { children: ComponentChildren }) {
   const section = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
@@ -25,7 +25,7 @@ function NonShrinkingSection({ children }: { children: ComponentChildren }) {
   return <section ref={section}>{children}</section>;
 }
 
-/** The first few, and a button for the others. */
+/** Shows the first few items, with a button that reveals the rest. */
 function ExpandableList<T>({ of, count, children }: { of: T[]; count: number; children: (item: T) => ComponentChildren }) {
   const [isExpanded, setExpanded] = useState(false);
   const shown = isExpanded ? of : of.slice(0, COLLAPSED_COUNT);
@@ -65,15 +65,14 @@ function Queue({ lock, at }: { lock: Lock; at: number }) {
 
 interface ForceReleaseResult {
   from: Holder;
-  /** Otherwise the holder had lost the lock before. */
+  /** False if the holder had already lost the lock. */
   wasReleased: boolean;
 }
 
-/** What came of it when a lock was taken away. */
 function ForceReleaseOutcome({ result: { from, wasReleased }, lock, at }: { result: ForceReleaseResult; lock: Lock; at: number }) {
   const paragraph = useRef<HTMLParagraphElement>(null);
   useLayoutEffect(() => paragraph.current!.focus(), []);
-  // Tokens only grow.
+  // Fencing tokens increase, so a higher token identifies a later holder.
   const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(from.token));
   return (
     <p class="outcome" role="status" tabIndex={-1} ref={paragraph}>
@@ -156,7 +155,7 @@ function LockDetails({ lock, at, contended }: { lock: Lock; at: number; contende
   return (
     <>
       {result && <ForceReleaseOutcome key={result.from.token} result={result} lock={lock} at={at} />}
-      {/* What somebody did here may move things. */}
+      {/* After a force-release, changing the key resets the section heights. */}
       <div key={result && lock.holders[0]?.token}>
         <NonShrinkingSection>
           {lock.delay_left_ms > 0 && (
@@ -191,10 +190,10 @@ function LockDetails({ lock, at, contended }: { lock: Lock; at: number; contende
   );
 }
 
-/** One lock in full. */
+/** The detail panel for one lock. */
 export function LockPanel({ namespace, name, contended }: { namespace: string; name: string; contended: Poll<Locks> }) {
   const { data, at, error, refresh } = usePoll<Lock>("lock", { namespace, name }, POLL_MS);
-  // What the list says is shown until the first answer.
+  // Show the data from the list until the first response arrives.
   const [listed] = useState({
     lock: contended.data?.locks.find((lock) => lock.namespace === namespace && lock.name === name),
     at: contended.at,

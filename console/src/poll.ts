@@ -3,13 +3,13 @@ import { useEffect, useRef, useState } from "./hooks.js";
 import { rememberNamespace } from "./route.js";
 
 export interface Poll<T> {
-  /** The newest answer to this question, never one to another. */
+  /** The latest response to the current query. Never a response to a previous query. */
   data?: T | undefined;
-  /** When `data` was true, by `performance.now()`. */
+  /** When `data` was received, as a `performance.now()` timestamp. */
   at: number;
-  /** The question. */
+  /** The serialized request body, which identifies the query. */
   queryKey: string;
-  /** Why there is no newer answer. */
+  /** The error message if the last request failed. */
   error?: string | undefined;
   refresh: () => void;
 }
@@ -17,16 +17,15 @@ export interface Poll<T> {
 export const UNREACHABLE_MESSAGE = "node unreachable";
 const ACCESS_DENIED_MESSAGE = "your token has no access to this namespace: choose another one above";
 const BACKOFF_MS_MAX = 30_000;
-/** Between an answer and the next question, if something has happened meanwhile. */
+/** Delay before the next request if a refresh was requested while one was in flight. */
 const REFRESH_DELAY_MS = 500;
 
-/** Tells all polls to ask at once. */
+/** A `refresh` event on this target makes all polls refresh immediately. */
 const refreshEvents = new EventTarget();
 export const refreshAll = () => void refreshEvents.dispatchEvent(new Event("refresh"));
 document.addEventListener("visibilitychange", () => document.hidden || refreshAll());
 addEventListener("online", refreshAll);
 
-/** What is known of one question. */
 interface PollState<T> {
   key: string;
   data?: T;
@@ -40,8 +39,8 @@ function describeError(error: unknown): string {
 }
 
 /**
- * Asks a node again and again while the page is seen. Without a `body` it asks nothing. What was answered stays until the next answer,
- * however old it gets, but not when the question changes.
+ * Polls an endpoint while the page is visible. Does nothing if `body` is undefined. The last response is kept, however old, until a new one
+ * arrives or the query changes.
  */
 export function usePoll<T>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
   const key = body ? JSON.stringify(body) : "";
@@ -69,10 +68,10 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
         if (isObsolete()) return;
         setState({ key, data, at: performance.now() });
         if (request.namespace) rememberNamespace(request.namespace);
-        // The other polls may have given up for a while, too.
+        // The node has recovered, so wake the other polls, which may also be backing off.
         if (failures) refreshAll();
         failures = 0;
-        // What costs a node much is asked for less often.
+        // Poll expensive queries less often, so that a request is in flight at most a tenth of the time.
         delayMs = Math.max(intervalMs, 9 * (performance.now() - startedAt));
       } catch (error) {
         if (isObsolete()) return;

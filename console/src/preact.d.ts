@@ -1,2 +1,2 @@
-// A browser finds modules by address only: the build puts Preact beside the page under these names.
+// Browsers resolve modules only by URL, so the build copies Preact next to the page as preact.js and hooks.js.
 export * from "preact";

@@ -11,7 +11,7 @@ import { useStableRows } from "./steady.js";
 import { Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
 
-/** So many of those who keep others waiting are shown. */
+/** Maximum number of root blockers shown. */
 const ROOTS_MAX = 10;
 
 function HeldLock({ link: { lock, holder }, isOpen }: { link: Link; isOpen?: boolean }) {
@@ -23,7 +23,7 @@ function HeldLock({ link: { lock, holder }, isOpen }: { link: Link; isOpen?: boo
   );
 }
 
-/** From those who wait for a lock to the one that keeps them all waiting. */
+/** Shows the chain from a lock's waiters to the root blocker. */
 export function BlockingChain({ start, contended }: { start: LockSnapshot; contended: Poll<Locks> }) {
   const { links, isCycle, isComplete } = useChain(start, contended);
   const [first] = start.lock.waiters;
@@ -63,7 +63,7 @@ export function BlockingChain({ start, contended }: { start: LockSnapshot; conte
   );
 }
 
-/** The holders whom nobody keeps waiting, and who keep the most others waiting. */
+/** Lists the root blockers, sorted by the number of waiters that they block. */
 export function TopBlockers({ contended }: { contended: Poll<Locks> }) {
   const current = route.use();
   const roots = useMemo(() => {

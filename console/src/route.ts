@@ -2,15 +2,15 @@ import { Store } from "./cell.js";
 
 export type View = "waits" | "locks" | "sessions" | "cluster";
 
-/** What is shown. It stands in the address, so that it can be sent to somebody, and the browser's way back works. */
+/** The navigation state. It is stored in the URL fragment, so that links can be shared and the back button works. */
 export interface Route {
   view: View;
   namespace: string;
-  /** `all`: the contended locks of every namespace are listed. `namespace` then only locates the open lock. */
+  /** With `all`, the contended locks of every namespace are listed, and `namespace` applies only to the open lock. */
   scope: "" | "all";
-  /** How the names of the listed locks begin. */
+  /** The name prefix that filters the list. */
   find: string;
-  /** The lock that is open. */
+  /** The name of the lock shown in the detail panel, or an empty string. */
   lock: string;
 }
 
@@ -24,7 +24,7 @@ function parseRoute(): Route {
 
 const NAMESPACE_STORAGE_KEY = "leasehold.namespace";
 
-/** Remembers for this tab which namespace could be read last: a page that is opened without any address begins there. */
+/** Stores the last readable namespace for this tab. The page starts there if the URL has no fragment. */
 export const rememberNamespace = (name: string) => sessionStorage.setItem(NAMESPACE_STORAGE_KEY, name);
 
 const savedNamespace = sessionStorage.getItem(NAMESPACE_STORAGE_KEY);
@@ -45,7 +45,7 @@ export function href(change: Partial<Route>): string {
 
 export const isAllNamespaces = ({ view, scope }: Route) => view === "waits" && scope === "all";
 
-/** The fields of a list request that select its namespaces. */
+/** Returns the fields of a list request that select its namespaces. */
 export const namespacesOf = (current: Route) => (isAllNamespaces(current) ? { all_namespaces: true } : { namespace: current.namespace });
 
 export function navigate(change: Partial<Route>): void {
@@ -53,7 +53,7 @@ export function navigate(change: Partial<Route>): void {
   route.value = parseRoute();
 }
 
-/** Goes on without a step for the way back: for what is typed letter by letter. */
+/** Like `navigate`, but does not add a history entry. Used while the user is typing. */
 export function replaceRoute(change: Partial<Route>): void {
   history.replaceState(null, "", href(change));
   route.value = parseRoute();

@@ -5,20 +5,20 @@ import type { Poll } from "./poll.js";
 import { namespacesOf, route } from "./route.js";
 
 const PAGE_SIZE = 1_000;
-/** So many pages are looked through for one chain. */
+/** Maximum number of pages scanned for one chain. */
 const PAGES_MAX = 20;
 const SEARCH_INTERVAL_MS = 10_000;
 
 interface SearchResult {
   startId: string;
-  /** The locks of the chain that the first page may lack. */
+  /** The chain's locks, which may be missing from the first page. */
   pages: { locks: Locks["locks"]; at: number }[];
   isComplete: boolean;
 }
 
 /**
- * The chain from a lock to its root. Who has just begun to wait is on none of the first pages, so while a lock is open all pages are looked
- * through.
+ * Returns the chain from a lock to its root blocker. Pages are sorted by longest wait, so a recent wait may be on any of them. The
+ * remaining pages are therefore scanned periodically while a lock is open.
  */
 export function useChain(start: LockSnapshot, contended: Poll<Locks>): Chain & { isComplete: boolean | undefined } {
   const namespaces = namespacesOf(route.use());
@@ -48,7 +48,7 @@ export function useChain(start: LockSnapshot, contended: Poll<Locks>): Chain & {
       return startedAt;
     };
     const repeat = async () => {
-      // The polls tell when a node does not answer.
+      // Ignore errors here, because the regular polls report them.
       const startedAt = document.hidden ? 0 : await search().catch(() => 0);
       const delayMs = Math.max(SEARCH_INTERVAL_MS, startedAt && 9 * (performance.now() - startedAt));
       if (!controller.signal.aborted) timer = setTimeout(repeat, delayMs);

@@ -10,7 +10,7 @@ import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
 
 const POLL_MS = 5_000;
-/** Of the locks of a session, so many are named at first. */
+/** The number of a session's locks shown until the list is expanded. */
 const COLLAPSED_COUNT = 3;
 
 interface Sessions {
@@ -18,7 +18,7 @@ interface Sessions {
   next_page_token: string | null;
 }
 
-/** Where access is required, ids are shown only to who may use them. */
+/** Returns a row key. With access control enabled, the session id is empty unless the user is allowed to use it. */
 const key = ({ session, grants, owner, metadata }: Session) => session || (grants[0]?.token ?? `${owner}\n${metadata}`);
 
 function SessionRow({ session, at, isRemoved, onClose }: { session: Session; at: number; isRemoved: boolean; onClose: () => void }) {
@@ -68,7 +68,7 @@ export function SessionsView() {
   const [selected, select] = useState<Session>();
   const [closed, setClosed] = useState<{ owner: string; ended: number }>();
   const close = (session: Session) => {
-    // Its id is shown only to who may use it.
+    // The node omits the session id if the user is not allowed to use it.
     if (session.session) select(session);
     else signInReason.value = "closing another client's session requires an admin token";
   };

@@ -2,16 +2,16 @@ import { useRef, useState } from "./hooks.js";
 
 export interface Row<T> {
   item: T;
-  /** It is no longer in the list, and stands as it was last seen. */
+  /** Whether the item has left the list. The row then shows its last known state. */
   isRemoved: boolean;
 }
 
-/** A touch counts as reading for so long: a finger does not stay. */
+/** How long a touch keeps the order frozen. Touch screens have no hover state. */
 const TOUCH_MS = 15_000;
 
 /**
- * A list whose rows keep their places while the pointer or the focus is in it. New rows come last meanwhile. `of` says what the list is of:
- * with another one it begins anew.
+ * Keeps rows in place while the pointer or the focus is in the list, and appends new rows at the end. The order is reset when `queryKey`
+ * changes.
  */
 export function useStableRows<T>(items: T[], keyOf: (item: T) => string, queryKey: string) {
   const shown = useRef<{ queryKey: string; rows: Row<T>[] }>({ queryKey: "", rows: [] });
@@ -36,7 +36,7 @@ export function useStableRows<T>(items: T[], keyOf: (item: T) => string, queryKe
   };
   return {
     rows,
-    /** Whether the order would be another one now. */
+    /** Whether the displayed rows differ from the latest list. */
     isOutOfOrder: rows.length !== items.length || rows.some(({ item }, at) => item !== items[at]),
     sort: () => {
       shown.current.queryKey = "";

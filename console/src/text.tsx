@@ -1,11 +1,11 @@
-// Texts that others have written, spans of time that go on, and commands to copy.
+// Components for untrusted text, live durations and copyable commands.
 
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
 import { route } from "./route.js";
 import { escapeInvisible, shellQuote, formatDuration } from "./words.js";
 
-/** A text from outside. It can neither be markup nor turn round what stands beside it. */
+/** Renders untrusted text. It cannot inject markup or change the direction of the surrounding text. */
 export function Text({ of: text }: { of: string }) {
   const shown = escapeInvisible(text);
   return (
@@ -18,12 +18,12 @@ export function Text({ of: text }: { of: string }) {
 const ticks = new Set<() => void>();
 setInterval(() => document.hidden || ticks.forEach((tick) => tick()), 1_000);
 
-/** A span does not go on for ever without a new answer: nobody knows whether it does. */
+/** Maximum time for which a duration keeps counting without a new response, because the state may have changed since. */
 const EXTRAPOLATION_MS_MAX = 10_000;
 
 /**
- * A span that was `ms` long at the time `at`, and goes on by itself: up, or down to 0. It is written past Preact, so that a tick costs
- * nothing else and moves nothing. `isOwn`: it counts from what this page did or saw, so no answer has to confirm it.
+ * A live duration that was `ms` at time `at`, and counts up or, with `isCountdown`, down to 0. Ticks write directly to the DOM to avoid a
+ * re-render. `isLocal` marks a duration measured by this page, which keeps counting without new responses.
  */
 export function Duration({ ms, at, isCountdown, isLocal }: { ms: number; at: number; isCountdown?: boolean; isLocal?: boolean }) {
   const element = useRef<HTMLSpanElement>(null);
@@ -40,7 +40,7 @@ export function Duration({ ms, at, isCountdown, isLocal }: { ms: number; at: num
   return <span class="span" ref={element} />;
 }
 
-/** How old an answer is, once that matters. Its place is kept. */
+/** Shows the age of the data if it is stale or the last request failed. The element is always rendered, to keep the layout stable. */
 export function StaleNotice({ at, error }: { at: number; error?: string | undefined }) {
   const [, rerender] = useState(0);
   useLayoutEffect(() => {
@@ -53,19 +53,19 @@ export function StaleNotice({ at, error }: { at: number; error?: string | undefi
   return <span class="age">{isStale ? `Last updated ${formatDuration(age)} ago${error ? `: ${error}` : ""}` : ""}</span>;
 }
 
-/** Stands in place of an answer that has not come. */
+/** Shows a loading message or an error until the first response arrives. */
 export function Placeholder({ error }: { error: string | undefined }) {
   return <p class={error ? "empty" : "empty asking"}>{error ?? "Loading…"}</p>;
 }
 
-/** The command that says or does the same, to be copied. */
+/** Shows the equivalent CLI command with a copy button. */
 export function Command({ subcommand, rest = "", isClusterWide }: { subcommand: string; rest?: string; isClusterWide?: boolean }) {
   const code = useRef<HTMLElement>(null);
   const [isCopied, setCopied] = useState(false);
   const namespace = route.use().namespace;
   const copy = async () => {
     getSelection()?.selectAllChildren(code.current!);
-    // Without TLS a browser has no clipboard to offer, but copies what is selected.
+    // The Clipboard API requires a secure context, so fall back to copying the selection.
     await (navigator.clipboard?.writeText(code.current!.textContent!) ?? document.execCommand("copy"));
     setCopied(true);
     setTimeout(() => setCopied(false), 1_500);

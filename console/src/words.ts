@@ -1,15 +1,15 @@
-// Words for people and shells, made from what others have written.
+// Formatting and escaping of text for display and for shell commands.
 
-/** Characters that nobody sees, that look like others, or that turn what stands beside them. As in `leasehold`'s own output. */
+/** Matches characters that are invisible, are easily confused, or change the text direction. The CLI escapes the same ones. */
 const INVISIBLE = /(?! )[\p{Cc}\p{Cf}\p{Cs}\p{Z}\u0300-\u036f]|^ +| +$/gu;
-/** Some scripts and pictures need these between their letters. */
+/** Zero-width joiners and non-joiners, which some scripts and emoji require. */
 const JOINERS = /^[\u200c\u200d]$/;
 
 function escapeCodePoints(text: string): string {
   return Array.from(text, (char) => `\\u{${char.codePointAt(0)!.toString(16)}}`).join("");
 }
 
-/** A text without anything that could hide. */
+/** Replaces invisible characters with `\u{…}` escapes. */
 export function escapeInvisible(text: string): string {
   const mayJoin = /[^\p{ASCII}\p{C}\p{Z}]/u.test(text);
   return text.replace(INVISIBLE, (chars) => (mayJoin && JOINERS.test(chars) ? chars : escapeCodePoints(chars)));
@@ -22,7 +22,7 @@ const UNITS = [
   [1_000, "s"],
 ] as const;
 
-/** `5 min 12 s`. */
+/** Formats milliseconds with at most two units, such as `5 min 12 s`. */
 export function formatDuration(length: number): string {
   const ms = Math.max(length, 0);
   const index = UNITS.findIndex(([unit]) => ms >= unit);
@@ -32,12 +32,12 @@ export function formatDuration(length: number): string {
   return `${Math.floor(ms / unit)} ${name}${rest ? ` ${rest} ${nextName}` : ""}`;
 }
 
-/** Arguments that are no options, whatever they begin with. */
+/** Quotes positional arguments, and prepends `--` if one of them starts with a dash. */
 export function shellOperands(...texts: string[]): string {
   return [...(texts.some((text) => text.startsWith("-")) ? ["--"] : []), ...texts.map(shellQuote)].join(" ");
 }
 
-/** An argument as a shell takes it. */
+/** Quotes a shell argument if necessary. */
 export function shellQuote(text: string): string {
   if (/^[\w@%+=:,./-]+$/.test(text)) return text;
   if (escapeInvisible(text) === text) return `'${text.replaceAll("'", `'\\''`)}'`;
@@ -45,10 +45,10 @@ export function shellQuote(text: string): string {
   return `$'${Array.from(text, (char) => (/[\w ]/.test(char) ? char : code(char))).join("")}'`;
 }
 
-/** `1 lock`, `2 locks`. */
+/** Formats a count with its noun, such as `1 lock` or `2 locks`. */
 export const pluralize = (count: number, noun: string) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 
-/** How a lock or a wait ended. */
+/** Labels for the reasons why a grant or a wait ended. */
 const END_LABELS: Record<string, string> = {
   released: "released",
   expired: "expired",

@@ -1,16 +1,17 @@
-// A node that is none: it serves the console and what docs/http.md says, with locks in memory, to look at the page and to try its tests.
+// A fake node for previewing and testing the console. It serves the page, and the API in docs/http.md on in-memory locks.
 //
-//   node tests/fake.js PORT [SCENE | HOST:PORT]
+//   node tests/fake.js PORT [SCENARIO | HOST:PORT]
 //
-// SCENE is one of the keys of SCENES below; without one there are no locks. The password is "night", and so is the token where one is
-// required; the token "billing" is only for namespaces that begin so. With HOST:PORT, the HTTP port of a real node, calls go there.
+// SCENARIO is a key of SCENARIOS below; without one there are no locks. "night" is both the console password and an access token for
+// all namespaces. The token "billing" is limited to namespaces with that prefix. With HOST:PORT, API calls are proxied to the HTTP port
+// of a real node.
 
 import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createServer, request as send } from "node:http";
 
 const PASSWORD = "night";
-/** How the namespaces begin that a token is for. */
+/** The namespace prefix that each token may access. */
 const TOKENS = { [PASSWORD]: "", billing: "billing" };
 const CONSOLE_DIRECTORY = new URL("../../crates/frontend/src/http/console/", import.meta.url);
 const TYPES = {
@@ -62,7 +63,7 @@ function emit(type, lock, hold, extra = {}) {
   for (const subscriber of subscribers) subscriber(event);
 }
 
-/** Gives a hold its locks if all of them are free, and it is the first in line at each. */
+/** Grants a hold its locks if all of them are free and the hold is first in each queue. */
 function tryGrant(hold) {
   const isFirst = (lock) => lock.waiters.length === 0 || lock.waiters[0] === hold;
   const isFree = (lock) =>
@@ -107,7 +108,7 @@ setInterval(() => {
   }
 }, 250);
 
-/** As /v1/hold. `ago` says since when, for the scenes. */
+/** Implements /v1/hold. Scenarios use `ago` to backdate the hold by that many milliseconds. */
 function hold(request, ago = 0) {
   const { id, namespace = "default", ttl_ms = 30_000, wait_ms, owner = "127.0.0.1", metadata = "", actor = "", client = "" } = request;
   let record = holds.get(id);
@@ -341,7 +342,7 @@ async function serve(request, response) {
 
 const MINUTE_MS = 60_000;
 let lastHoldId = 0;
-/** A hold of a scene, which is renewed as long as the process runs. */
+/** Adds a scenario hold, which is renewed for as long as the process runs. */
 function addHold(owner, names, ago, extra = {}) {
   const id = `${++lastHoldId}`;
   hold({ id, owner, locks: names.map((name) => (typeof name === "string" ? { name } : name)), ttl_ms: 30_000, wait_ms: 0, ...extra }, ago);

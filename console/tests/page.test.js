@@ -1,4 +1,4 @@
-// The page in a real browser, before the made-up locks of fake.js: what it shows belongs to what it says.
+// Tests the page in a real browser against fake.js, mainly to check that it never shows data from a previous namespace, search or token.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -18,7 +18,7 @@ function findChromium() {
 }
 
 const program = findChromium();
-/** The page has drawn what it knows. */
+/** A page expression that resolves once pending updates have been rendered. */
 const RENDERED = "new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))";
 const ACCESS_DENIED_MESSAGE = "our token has no access to this namespace: choose another one above";
 
@@ -40,7 +40,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     rmSync(profile, { recursive: true, force: true, maxRetries: 5 });
   });
 
-  /** A new tab of somebody with this token. */
+  /** Opens a new tab and signs in with `token`. */
   async function open(token, hash = "") {
     const page = await browser.open(address + hash);
     await signIn(page, token);
@@ -60,7 +60,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await page.press("Enter");
   }
 
-  /** Nothing can be opened or taken away, and nothing is said to happen. */
+  /** Asserts that the page shows no lock rows, force-release buttons, blocking chains or events. */
   async function assertNoLockShown(page) {
     assert.equal(await page.evaluate(`document.querySelectorAll("[data-row], [data-take], .chain li, .events").length`), 0);
   }
@@ -77,7 +77,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await page.until(".list .command", "--namespace stock");
     await assertNoLockShown(page);
     await page.until(".list .empty", ACCESS_DENIED_MESSAGE);
-    // Somebody may also come by an address.
+    // Repeat the check with navigation by URL.
     await page.evaluate(`location.hash = "#namespace=billing-eu&lock=invoices"`);
     await page.until(".holder", "clerk@bill-1:12");
     await page.evaluate(`location.hash = "#namespace=stock&lock=invoices"`);
@@ -112,7 +112,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
   test("a late response for a previous namespace is ignored", async () => {
     const page = await open("night");
     await page.until(".locks tbody", "payments");
-    // Requests for this namespace cannot be ended, and are answered when the test says so.
+    // Make requests for this namespace ignore aborts, and delay them until the test resumes them.
     await page.evaluate(`{
       const send = fetch;
       const late = new Promise((resolve) => (globalThis.answer = resolve));
@@ -170,7 +170,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await page.until(".locks tbody", "payments");
     await page.evaluate(`document.querySelector(".namespace input").select()`);
     await page.type("bill");
-    // The health is asked for meanwhile, which draws the page again.
+    // Wait for the next cluster poll, which re-renders the page.
     await page.evaluate(`new Promise((resolve) => {
       const send = fetch;
       globalThis.fetch = (url, asked) => {

@@ -1,8 +1,8 @@
 const listeners = new WeakMap<AbortSignal, Set<() => void>>();
 
 /**
- * Calls `act` when the signal aborts, until the function that it returns is called. Many waits may share one signal, and
- * Node.js takes more than ten listeners for a leak. So there is one for all.
+ * Calls `callback` when the signal aborts, and returns a function that unsubscribes. All callbacks share one event listener, because many
+ * acquires may use the same signal and Node.js warns of a leak above ten listeners.
  */
 export function onAbort(signal: AbortSignal, callback: () => void): () => void {
   let callbacks = listeners.get(signal);
@@ -18,7 +18,10 @@ export function onAbort(signal: AbortSignal, callback: () => void): () => void {
   return () => void callbacks.delete(callback);
 }
 
-/** Whether the signal has aborted as `AbortSignal.timeout` does. That limits queueing, and does not cancel a first attempt. */
+/**
+ * Returns whether the signal was aborted by a timeout, as with `AbortSignal.timeout`. A timeout only limits queueing; it does not cancel
+ * the first attempt.
+ */
 export function isTimeout(signal: AbortSignal | undefined): boolean {
   return signal?.aborted === true && signal.reason?.name === "TimeoutError";
 }

@@ -1,17 +1,17 @@
 import { trimQuotes } from "./settings.js";
 
-/** The access token of a client, which follows the rotations of its file. */
+/** A client's access token. A token from a file is reloaded when a node rejects it, so the file can be rotated. */
 export class AccessToken {
   value: string | undefined;
   readonly #read: (() => string) | undefined;
 
-  /** Throws if the token cannot be read or sent. */
+  /** Throws if the token cannot be read or is not a valid header value. */
   constructor(read: (() => string) | undefined) {
     this.#read = read;
     this.value = read && validateToken(read());
   }
 
-  /** Call this after a node has rejected a token. Returns whether there is a different one now. */
+  /** Reloads the token after a node has rejected it. Returns whether the current token differs from `rejected`. */
   reloadAfterRejection(rejected: string | undefined): boolean {
     try {
       if (this.#read !== undefined && this.value === rejected) this.value = validateToken(this.#read()) || rejected;

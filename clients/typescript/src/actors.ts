@@ -6,9 +6,8 @@ interface ActorState {
 }
 
 /**
- * Says under which `client` each `actor` of a program asks: the cluster finds deadlocks by the two. If no node has confirmed
- * that a hold of the actor has ended, it may still be there, and a wait for it would look like a deadlock. So the actor goes on
- * as that of another client, whom the cluster does not know yet.
+ * Tracks the client id that each actor uses. The cluster detects deadlocks by the pair of client id and actor. A hold whose release is
+ * unconfirmed may still exist on the cluster, and waiting for it would look like a deadlock, so the actor then switches to a new client id.
  */
 export class Actors {
   readonly #client: string;
@@ -20,20 +19,20 @@ export class Actors {
     this.#newClient = newClient;
   }
 
-  /** Returns the client for the next request of this actor. */
+  /** Returns the client id for this actor's next request. */
   clientOf(actor: string): string {
     const state = this.#actors.get(actor);
     if (state && [...state.holds].some((hold) => hold.mayRemainOnCluster)) this.#rotateClient(state);
     return state?.client ?? this.#client;
   }
 
-  /** This actor has asked for locks. */
+  /** Registers a new hold of this actor. */
   add(actor: string, hold: Renewer): void {
     const state = this.#actors.get(actor) ?? { client: this.#client, holds: new Set() };
     this.#actors.set(actor, state);
     state.holds.add(hold);
     hold.onFinished(() => {
-      // Otherwise it belongs to an earlier client.
+      // Ignore holds that were started under an earlier client id.
       if (!state.holds.delete(hold)) return;
       if (hold.mayRemainOnCluster) this.#rotateClient(state);
       else if (state.holds.size === 0 && state.client === this.#client) this.#actors.delete(actor);

@@ -5,18 +5,21 @@ import type { RawResponse } from "./reply.js";
 import type { Request } from "./request.js";
 import { monotonic } from "./runtime.js";
 
-/** The time until a failed upgrade is repeated, if plain requests work. */
+/** Delay before a failed WebSocket upgrade is retried, if plain HTTP works. */
 const UPGRADE_RETRY_MS = 10_000;
-/** The minimum time between two replacements of the connection. */
+/** Minimum interval between two replacements of the connection. */
 const RECONNECT_INTERVAL_MS = 1_000;
 const UNAUTHORIZED = 401;
-/** As `JSON.stringify` writes one. It makes a message malformed, and the node would close the connection of all holds. */
+/**
+ * Matches a lone surrogate as `JSON.stringify` escapes it. The node treats such a message as malformed and closes the WebSocket, which all
+ * holds share.
+ */
 const LONE_SURROGATE = /\\ud[89a-f][0-9a-f]{2}/;
 
 export interface AddressListener {
-  /** Whether the host has another address that has never failed. */
+  /** Returns whether the host has another address that has never failed. */
   hasAlternative(address: Address): boolean;
-  /** The request was not sent, because no connection could be established. */
+  /** Called when a request could not be sent because no connection could be established. */
   unreachable(request: Request, detail: string): void;
   failed(address: Address): void;
   reportedRole(address: Address): void;
@@ -29,12 +32,12 @@ export class Address implements ConnectionListener {
   readonly #network: Network;
   readonly #token: AccessToken;
   readonly #listener: AddressListener;
-  /** The connection that takes new requests. */
+  /** The connection used for new requests. */
   #connection: Connection | undefined;
   #replacedAt = Number.NEGATIVE_INFINITY;
   /** No upgrade is attempted before this time. */
   #nextUpgradeAt = 0;
-  /** Whether HTTP has worked since the upgrade failed. Requests then do not wait for the next upgrade. */
+  /** Whether plain HTTP has worked since the upgrade failed. If so, requests do not wait for the next upgrade attempt. */
   #isPlainWorking = false;
   #plainResponses = 0;
 
@@ -57,7 +60,7 @@ export class Address implements ConnectionListener {
     return this.#connection?.isIdle ?? true;
   }
 
-  /** Whether new requests are sent as plain ones. */
+  /** Whether new requests fall back to plain HTTP. */
   get isPlain(): boolean {
     return !this.isConnected && (this.#isPlainWorking || monotonic() < this.#nextUpgradeAt);
   }
@@ -65,7 +68,7 @@ export class Address implements ConnectionListener {
   send(request: Request): void {
     if (!request.isOpen) return;
     request.address = this;
-    // A UTF-16 unit has at most three bytes in UTF-8.
+    // A UTF-16 code unit encodes to at most three bytes of UTF-8.
     const isLarge = request.body.length * 3 > MESSAGE_BYTES_MAX && this.#network.byteLength(request.body) > MESSAGE_BYTES_MAX;
     const needsPlain = isLarge || request.call === "lock" || LONE_SURROGATE.test(request.body);
     const connection = needsPlain ? undefined : this.#connect();
@@ -73,7 +76,7 @@ export class Address implements ConnectionListener {
     else this.post(request);
   }
 
-  /** Sends a plain request. */
+  /** Sends the request over plain HTTP. */
   post(request: Request): void {
     const token = this.#token.value;
     const isFallback = this.isPlain;
@@ -96,7 +99,10 @@ export class Address implements ConnectionListener {
     });
   }
 
-  /** Connects in the background to learn whether this node is the leader. An idle connection's last report may be stale. */
+  /**
+   * Connects in the background to check whether this node is the leader. An idle connection is replaced, because the role that it last
+   * reported may be stale.
+   */
   probe(): void {
     if (this.isConnected) this.closeIfIdle();
     this.#connect();
@@ -106,14 +112,14 @@ export class Address implements ConnectionListener {
     if (this.isIdle) this.retire();
   }
 
-  /** Closes the connection after its last open request. */
+  /** Stops using the current connection, which closes once its pending requests complete. */
   retire(): void {
     const connection = this.#connection;
     this.#connection = undefined;
     connection?.retire();
   }
 
-  /** The response to this request is late. The address is at fault only if nothing else has arrived either. */
+  /** Handles an overdue response. This counts as a failure of the address only if nothing else has arrived since the request was sent. */
   reportOverdue(request: Request): void {
     const { connection } = request;
     if (request.receivedBefore !== (connection?.received ?? this.#plainResponses)) return;
@@ -121,9 +127,9 @@ export class Address implements ConnectionListener {
     this.reportFailure(request);
   }
 
-  /** The request got no usable response. */
+  /** Records that the request got no usable response. */
   reportFailure({ connection }: Request): void {
-    // A replaced connection may have led to another node, behind a load balancer.
+    // Behind a load balancer, a retired connection may lead to a different node than the current one.
     if (connection?.isRetired) return;
     if (connection !== undefined && connection === this.#connection) {
       const now = monotonic();
@@ -165,7 +171,7 @@ export class Address implements ConnectionListener {
     } else {
       if (isCurrent && !hasNewToken) this.#fallBack(cause === "rejected" || cause === "unauthorized", requests.length > 0);
       for (const request of requests) {
-        // A plain long poll needs a slot, so the hold must send it anew.
+        // A long poll over plain HTTP needs a slot, so the hold must issue a new request.
         if (request.isLongPoll) request.fail(detail, true);
         else this.send(request);
       }
@@ -179,7 +185,10 @@ export class Address implements ConnectionListener {
     return this.#connection;
   }
 
-  /** An upgrade without a response may mean that the node is down. It is repeated soon, unless plain requests work. */
+  /**
+   * Falls back to plain HTTP after a failed upgrade. If the upgrade got no response, the node may simply be down, so the upgrade is retried
+   * soon unless plain HTTP works.
+   */
   #fallBack(hasResponded: boolean, hasRequests: boolean): void {
     if (hasResponded) this.#isPlainWorking = true;
     if (this.#isPlainWorking) this.#nextUpgradeAt = monotonic() + UPGRADE_RETRY_MS;

@@ -18,7 +18,7 @@ const NAMES = {
   timers: "node:timers",
 };
 
-/** A module of Node.js. Bundlers for browsers must not look for it, so they do not see its name. */
+/** Imports a Node.js built-in module. The specifier is computed so that browser bundlers do not try to resolve it. */
 export function importBuiltin<K extends keyof Modules>(name: K): Promise<Modules[K]> {
   return import(/* webpackIgnore: true */ /* @vite-ignore */ NAMES[name]);
 }

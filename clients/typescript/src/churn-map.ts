@@ -1,8 +1,8 @@
 const DELETES_PER_COPY = 256;
 
 /**
- * A map for entries that come and go quickly. V8 links each outgrown table of a `Map` to its successor, so one table in the old
- * generation keeps every later entry alive until the next full collection. Copying the map now and then ends that chain.
+ * A map for short-lived entries. V8 links each outgrown hash table of a `Map` to its successor, so one table in the old generation keeps
+ * every later entry alive until the next full garbage collection. Copying the map periodically breaks that chain.
  */
 export class ChurnMap<K, V> {
   #map = new Map<K, V>();
@@ -30,7 +30,7 @@ export class ChurnMap<K, V> {
     return true;
   }
 
-  /** In the order of insertion. */
+  /** Iterates in insertion order. */
   values(): IterableIterator<V> {
     return this.#map.values();
   }

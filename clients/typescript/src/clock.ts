@@ -1,23 +1,23 @@
 import { monotonic, wall } from "./runtime.js";
 
-/** What the clocks of a machine say, in milliseconds. */
+/** A reading of both system clocks, in milliseconds. */
 export interface ClockReading {
-  /** Never goes back, but may stand still while the machine sleeps. */
+  /** The monotonic clock, which may stop while the machine is suspended. */
   readonly monotonic: number;
-  /** The time of day. It goes on during sleep, and people and NTP correct it both ways. */
+  /** The wall clock, which keeps running during a suspend but can be adjusted in either direction by a user or NTP. */
   readonly wall: number;
 }
 
-/** Browsers round both clocks, up to a sixtieth of a second. No machine falls asleep and wakes up within this time. */
+/** Wall clock jumps up to this size are treated as noise. Browsers round both clocks by up to 1/60 s, and no suspend is this short. */
 const NOISE_MS = 50;
 
 /**
- * A clock that goes on while the machine sleeps, and never goes back: the monotonic clock, and whatever the wall clock
- * gains on it. The larger of the two would not do: a corrected wall clock would bring a dead lock back to life.
+ * A monotonic clock that includes time spent suspended: the system's monotonic clock plus all forward jumps of the wall clock. Using the
+ * larger of the two clocks would be unsafe, because setting the wall clock back could revive an expired lock.
  */
 export class Clock {
   readonly #read: () => ClockReading;
-  /** How far the wall clock is ahead of the monotonic one, as far as that is accounted for. */
+  /** The offset of the wall clock from the monotonic clock that has already been accounted for. */
   #wallOffsetMs: number;
   #suspendedMs = 0;
 
@@ -27,7 +27,7 @@ export class Clock {
     this.#wallOffsetMs = wall - monotonic;
   }
 
-  /** Milliseconds since some moment in the past. */
+  /** Returns the milliseconds since an arbitrary epoch. */
   now(): number {
     const { monotonic, wall } = this.#read();
     const jump = wall - monotonic - this.#wallOffsetMs;

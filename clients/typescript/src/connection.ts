@@ -4,31 +4,31 @@ import { asFields, parseFields, type RawResponse } from "./reply.js";
 import type { Request } from "./request.js";
 import { clearTimeout, monotonic, setBackgroundTimeout, type Timer } from "./runtime.js";
 
-/** A message takes no more requests beyond this size, and a larger request is sent as a plain one. */
+/** Size limit for a batch of requests. A single request above this size is sent over plain HTTP. */
 export const MESSAGE_BYTES_MAX = 64 * 1024;
-/** Limits for a TCP connect, and for the whole handshake, if no request waits for them. */
+/** Timeouts for the TCP connect and for the whole handshake. They apply only while no request is waiting for the connection. */
 const [CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS] = [1_000, 5_000];
-/** The limit for a TCP connect while the host has an untried address, as in Happy Eyeballs. */
+/** Timeout for the TCP connect if the host has an alternative address, as in Happy Eyeballs. */
 const SHORT_CONNECT_TIMEOUT_MS = 250;
 
 export interface ConnectionListener {
-  /** The node's first message has arrived. */
+  /** Called when the node's first message arrives. */
   opened(connection: Connection): void;
-  /** The first message has arrived, or {@link Connection.isLeader} has changed. */
+  /** Called after the first message, and whenever {@link Connection.isLeader} changes. */
   reportedRole(connection: Connection): void;
   responded(connection: Connection, request: Request, response: RawResponse): void;
   /** Called once, with the requests that got no response. */
   closed(connection: Connection, cause: CloseCause, detail: string, requests: readonly Request[]): void;
 }
 
-/** One WebSocket to a node. It batches requests, and matches the responses to them. */
+/** A WebSocket connection to a node. Batches requests and matches responses to them. */
 export class Connection implements SocketListener {
-  /** The access token of the handshake. */
+  /** The access token sent in the handshake. */
   readonly token: string | undefined;
   /** The number of messages received. */
   received = 0;
   isLeader = false;
-  /** Whether it takes no new requests, and closes after the last open one. */
+  /** Whether the connection accepts no new requests and closes once the pending ones complete. */
   isRetired = false;
   readonly #network: Network;
   readonly #listener: ConnectionListener;
@@ -51,7 +51,7 @@ export class Connection implements SocketListener {
     }, SHORT_CONNECT_TIMEOUT_MS);
   }
 
-  /** Whether the node's first message has arrived. It stays true after the connection has closed. */
+  /** Whether the node's first message has arrived. Remains true after the connection closes. */
   get hasOpened(): boolean {
     return this.received > 0;
   }

@@ -14,7 +14,7 @@ export class LockLostError extends Error {
   override readonly name = "LockLostError";
   readonly reason: LossReason;
 
-  /** @internal `more` is what an operator said, or what was wrong with the nodes. */
+  /** @internal `detail` is the operator's note or a description of the node failure. */
   constructor(locks: string, reason: LossReason, detail: string) {
     super(`lost ${locks}: ${LOSS_DESCRIPTIONS[reason]}${detail && ` (${detail})`}`);
     this.reason = reason;

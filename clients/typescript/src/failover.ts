@@ -1,13 +1,13 @@
 const BACKOFF_MIN_MS = 50;
 
-/** Which node is asked next, and after which pause. */
+/** Chooses the node for a hold's next request, and the backoff after failures. */
 export class Failover {
   readonly #nodeCount: number;
   #node = 0;
   #failures = 0;
-  /** Whether the node has answered the last request, so that it may be trusted with a longer one. */
+  /** Whether the node responded to the last request. Only a responsive node is sent long polls. */
   isResponsive = false;
-  /** Since when no node has answered. */
+  /** The time of the first failure since the last response, or infinity if there was none. */
   failingSince = Number.POSITIVE_INFINITY;
 
   constructor(nodeCount: number) {
@@ -18,7 +18,7 @@ export class Failover {
     return this.#node;
   }
 
-  /** Whether each node has failed since the last response. */
+  /** Whether every node has failed since the last response. */
   get haveAllNodesFailed(): boolean {
     return this.#failures >= this.#nodeCount;
   }
@@ -34,9 +34,12 @@ export class Failover {
     this.failingSince = Number.POSITIVE_INFINITY;
   }
 
-  /** Returns how long to pause. There is a break only after each round through all nodes, a longer one each time. */
+  /**
+   * Records a failure and returns the backoff in milliseconds. It is 0 except after a full round through all nodes, and doubles with each
+   * round.
+   */
   onFailure(node: number, now: number, backoffMaxMs: number): number {
-    // Meanwhile another one may have answered late.
+    // Stay on the current node if a late response has selected it in the meantime.
     if (node === this.#node) this.#node = (node + 1) % this.#nodeCount;
     this.isResponsive = false;
     this.failingSince = Math.min(this.failingSince, now);
@@ -45,7 +48,7 @@ export class Failover {
     return Number.isInteger(rounds) ? Math.min(BACKOFF_MIN_MS * 2 ** (rounds - 1), backoffMaxMs) : 0;
   }
 
-  /** The next request is another one, and no pause is due for it. */
+  /** Resets the backoff, so that a release does not inherit it from failed hold requests. */
   resetBackoff(): void {
     this.#failures = 0;
   }

@@ -4,12 +4,12 @@ export const [TEXT, CLOSE, PING, PONG] = [0x1, 0x8, 0x9, 0xa];
 const CONTINUATION = 0x0;
 const [FINAL, RESERVED, OPCODE] = [0x80, 0x70, 0x0f];
 const MASKED = 0x80;
-/** The longest length in the second byte, and the values there that announce a length of 16 or 64 bits. */
+/** The largest length that fits in the second byte, and the marker values for a 16-bit and a 64-bit extended length. */
 const [SHORT_MAX, LENGTH_16, LENGTH_64] = [125, 126, 127];
-/** A node sends no longer message. */
+/** The size of the largest message that a node sends. */
 const MESSAGE_BYTES_MAX = 2 * 1024 * 1024;
 
-/** Returns one final frame. `mask` is a random 32-bit number. */
+/** Encodes a masked frame with the FIN bit set. `mask` must be a random 32-bit number. */
 export function encodeFrame(opcode: number, payload: string | Buffer, mask: number): Buffer {
   const length = Buffer.byteLength(payload);
   const maskOffset = length <= SHORT_MAX ? 2 : length <= 0xffff ? 4 : 10;
@@ -29,12 +29,12 @@ export function encodeFrame(opcode: number, payload: string | Buffer, mask: numb
   return frame;
 }
 
-/** Turns the bytes from a server into text messages and control frames. */
+/** Decodes a server's byte stream into text messages and control frames. */
 export class FrameReader {
   readonly #deliver: (opcode: number, payload: Buffer) => void;
   #chunks: Buffer[] = [];
   #bufferedBytes = 0;
-  /** Chunks are joined only once they have this length, so that a long frame is copied once. */
+  /** The number of bytes needed to make progress. Chunks are not concatenated until then, so a long frame is copied only once. */
   #neededBytes = 2;
   /** The fragments of an unfinished message. */
   #fragments: Buffer[] | undefined;

@@ -1,16 +1,16 @@
 import { Failover } from "./failover.js";
 import { type Grant, type LossReason, parseReply, type RawResponse, type Reply } from "./reply.js";
 
-/** What is asked for. */
+/** The parameters of a hold. */
 export interface HoldSpec {
-  /** The fields of every hold request that never change, with the id. */
+  /** The fields that are identical in all hold requests, including the id. */
   readonly fields: Readonly<Record<string, unknown>> & { readonly id: string };
   readonly ttlMs: number;
-  /** Whether it stands in line, or only tries. */
+  /** Whether to queue for the locks. False for a try-lock. */
   readonly shouldWait: boolean;
 }
 
-/** How it stands. All but the first two are final. */
+/** The state of a hold. All states except `waiting` and `held` are terminal. */
 export type State =
   | { readonly kind: "waiting" }
   | { readonly kind: "held"; readonly deadline: number; readonly grants: readonly [Grant, ...Grant[]] }
@@ -19,80 +19,80 @@ export type State =
   | { readonly kind: "failed"; readonly reason: string; readonly message: string }
   | { readonly kind: "released" };
 
-/** A request to send now. */
+/** A request that the caller must send. */
 export interface Attempt {
   readonly number: number;
   readonly node: number;
   readonly call: "hold" | "release";
-  /** JSON. */
+  /** The JSON request body. */
   readonly body: string;
-  /** How long the node may keep the answer back. */
+  /** How long the node may delay its response (long poll). */
   readonly waitMs: number;
 }
 
 interface PendingAttempt extends Attempt {
   readonly sentAt: number;
-  /** From then on another node is asked, too. */
+  /** The time at which the hold fails over to the next node. A later response is still accepted. */
   readonly timeoutAt: number;
 }
 
-/** How long a node may keep an answer back, as a part of the ttl and at most. */
+/** The duration of a long poll, as a fraction of the TTL and as an upper bound. */
 const [LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS] = [1 / 6, 10_000];
-/** How long the answer may take beyond that. */
+/** The response timeout on top of the long poll duration, as a fraction of the TTL and as an upper bound. */
 const [TIMEOUT_TTL_FRACTION, TIMEOUT_MAX_MS] = [1 / 12, 2_500];
-/** A lock that is held for less costs no renewal. */
+/** Upper bound on the delay between renewals. A lock that is released within the delay needs no renewal. */
 const RENEWAL_DELAY_MAX_MS = 1_000;
-/** Between two requests that a node could have kept back, and did not. */
+/** Minimum interval between long polls, in case a node responds early. */
 const POLL_DELAY_MS = 50;
-/** Who has no locks yet is told after this time that no node answers. A try is not to take longer than another answer. */
+/** How long an acquire retries before it fails as unreachable. A try-lock retries for only one maximum response timeout. */
 export const [UNREACHABLE_MS, TRY_LOCK_UNREACHABLE_MS] = [10_000, TIMEOUT_MAX_MS];
-/** How much a failure says of the cluster: that nothing came back, that a node is silent, what a node said. */
+/** Failure priorities, from least to most informative. */
 const [CONNECTION_ERROR, NO_RESPONSE, ERROR_RESPONSE] = [0, 1, 2];
-/** Requests without an answer, which may still come. */
+/** Maximum number of requests in flight. */
 const PENDING_MAX = 4;
 const WAITING: State = { kind: "waiting" };
 const RELEASED: State = { kind: "released" };
 
 /**
- * One hold, from the first request to the answer to its release. It has no sockets, timers and clocks: it is told what
- * came back and what time it is, in milliseconds. `tests/vectors/README.md` has the rules, which all clients share.
+ * The state machine of one hold, from its first request until its release is confirmed. It does no I/O and reads no clock: the caller
+ * passes in responses and the current time in milliseconds. `tests/vectors/README.md` specifies the rules, which all clients share.
  */
 export class Hold {
   readonly #spec: HoldSpec;
-  /** The JSON of the unchanging fields, without its closing brace. */
+  /** The JSON encoding of the constant fields, without the closing brace. */
   readonly #bodyPrefix: string;
   readonly #failover: Failover;
   readonly #responseTimeoutMs: number;
   #unreachableMs: number;
   #state = WAITING;
   #pending: PendingAttempt[] = [];
-  /** The newest request, until it is answered or late. */
+  /** The most recent request, until it completes or times out. */
   #current: PendingAttempt | undefined;
   #sendAt: number;
-  /** The last request, if it was answered. The next one follows from that. */
+  /** The most recent request, if it succeeded. The next request is scheduled relative to it. */
   #lastCompleted: PendingAttempt | undefined;
   #requestCount = 0;
   #holdRequestCount = 0;
   #token: bigint | undefined;
-  /** After that the cluster has ended the hold, whatever it granted. */
+  /** The time by which the hold has expired on the cluster, even if the last request was granted. */
   #clusterExpiryAt: number;
   #isReleasing = false;
-  /** One request is sent for it in any case: the cluster may have stood still, and with it the time of the locks. */
+  /** Whether a release has been sent. At least one is sent even after the TTL, because log time stops while the cluster is unavailable. */
   #hasAttemptedRelease = false;
   #isFinished = false;
-  /** Whether the wait limit passed before the first response. The hold then behaves like a try-lock. */
+  /** Whether the wait timeout has elapsed. A hold that is not yet queued then behaves like a try-lock. */
   #isTimedOut = false;
-  /** Whether a request has been repeated after an interruption, and no response has arrived since. */
+  /** Whether a request was retried after an interruption and no response has arrived since. */
   #isRetrying = false;
   /** Whether a node has responded with `waiting`. */
   isQueued = false;
-  /** Whether the cluster may still know the hold, although it has ended here. */
+  /** Whether the hold may still exist on the cluster although it has ended locally. */
   mayRemainOnCluster = false;
-  /** Whether the first request may be sent. Too many at once would be late. */
+  /** Whether the first request may be sent. Starting too many holds concurrently would cause timeouts. */
   mayStart = true;
-  /** Whether a node may keep an answer back until there is news. It costs a connection. */
+  /** Whether requests may use long polling. Over plain HTTP, each long poll occupies a connection. */
   mayLongPoll = true;
-  /** Of what was wrong since a node last helped, what says most, in words. */
+  /** The most informative failure since the last successful response. */
   failure: { readonly node: number; readonly detail: string; readonly priority: number } | undefined;
 
   constructor(spec: HoldSpec, nodeCount: number, now: number) {
@@ -122,17 +122,17 @@ export class Hold {
     return this.#failover.failingSince < Number.POSITIVE_INFINITY;
   }
 
-  /** The node that answered last, or is asked next. */
+  /** The index of the node for the next request, which is normally the one that responded last. */
   get node(): number {
     return this.#failover.node;
   }
 
-  /** Whether there is nothing left to do: the state is final, and the cluster knows. */
+  /** Whether the state is terminal and no release remains to be sent or confirmed. */
   get isFinished(): boolean {
     return this.#isFinished;
   }
 
-  /** When {@link next} has something to do, if nothing comes back before. */
+  /** The time at which {@link next} must be called, unless a response arrives earlier. */
   get wakeAt(): number {
     if (this.#isFinished) return Number.POSITIVE_INFINITY;
     const soonest = this.#current?.timeoutAt ?? this.#dueAt;
@@ -140,17 +140,17 @@ export class Hold {
     return this.#state.kind === "waiting" ? Math.min(soonest, this.#failover.failingSince + this.#unreachableMs) : soonest;
   }
 
-  /** Returns the number of the request that {@link next} will find to be late. */
+  /** Returns the number of the current request if it has timed out. The following call to {@link next} fails over. */
   overdueRequest(now: number): number | undefined {
     return this.#current && now >= this.#current.timeoutAt ? this.#current.number : undefined;
   }
 
-  /** Sends the next request to this node, unless a request is pending or a failover is in progress. */
+  /** Directs the next request to `node`, unless a request is pending or a failover is in progress. */
   moveTo(node: number): void {
     if (!this.#current && !this.isFailing) this.#failover.moveTo(node);
   }
 
-  /** Returns what to send now. Ask until there is nothing more. */
+  /** Returns the next request to send. Call it repeatedly until it returns `undefined`. */
   next(now: number): Attempt | undefined {
     if (this.#current && now >= this.#current.timeoutAt) {
       this.#recordFailure(this.#current, "request timed out", NO_RESPONSE, now);
@@ -160,7 +160,7 @@ export class Hold {
     return this.#isFinished || this.#current || now < this.#dueAt ? undefined : this.#startAttempt(now);
   }
 
-  /** Sees what the time has ended. */
+  /** Applies the state transitions that are due at `now`. */
   checkDeadlines(now: number): void {
     if (this.#state.kind === "held") {
       if (now >= this.#state.deadline) this.#end({ kind: "lost", reason: "expired", note: "" }, now);
@@ -171,13 +171,15 @@ export class Hold {
     }
   }
 
-  /** The user gives the locks back, or no longer waits for them. */
+  /** Releases the locks, or cancels the wait for them. */
   release(now: number): void {
     this.checkDeadlines(now);
     if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end(RELEASED, now);
   }
 
-  /** The wait limit has passed. It applies to queueing, so a first attempt continues. If no node responds, that is the reported reason. */
+  /**
+   * Handles the wait timeout. It only limits queueing, so a first attempt continues. If no node responds, the hold fails as unreachable.
+   */
   timeOut(now: number): void {
     this.#isTimedOut = true;
     if (!this.isQueued) this.#unreachableMs = TRY_LOCK_UNREACHABLE_MS;
@@ -186,18 +188,18 @@ export class Hold {
     this.#end(this.#failover.isResponsive ? RELEASED : this.#unreachableState(), now);
   }
 
-  /** The user can no longer use the locks. */
+  /** Releases the locks and reports them as lost, because the application can no longer use them. */
   abandon(now: number, note: string): void {
     this.checkDeadlines(now);
     if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end({ kind: "lost", reason: "released", note }, now);
   }
 
-  /** Whether an answer to this request would still count. */
+  /** Returns whether a response to this request would still be applied. */
   isPending(number: number): boolean {
     return this.#findPending(number) !== undefined;
   }
 
-  /** Applies a response. Returns false if a working node would not have sent it. */
+  /** Applies a response. Returns false if a healthy node would not have sent it. */
   onResponse(number: number, response: RawResponse, now: number): boolean {
     this.checkDeadlines(now);
     const request = this.#findPending(number);
@@ -208,7 +210,10 @@ export class Hold {
     return reply.state !== "unusable";
   }
 
-  /** A connection that had worked has closed. The request is repeated at once; only a second interruption in a row is a failure. */
+  /**
+   * Handles the loss of an established connection. The request is retried immediately; only a second consecutive interruption counts as a
+   * failure.
+   */
   onInterruption(number: number, detail: string, now: number): void {
     if (this.#isRetrying || number !== this.#current?.number) {
       this.onFailure(number, detail, now);
@@ -221,7 +226,7 @@ export class Hold {
     this.#sendAt = now;
   }
 
-  /** A request got no answer that helps, and will get none. */
+  /** Handles a request that ended without a usable response. */
   onFailure(number: number, detail: string, now: number, priority = CONNECTION_ERROR): void {
     const request = this.#findPending(number);
     this.#pending = this.#pending.filter((attempt) => attempt !== request);
@@ -235,7 +240,7 @@ export class Hold {
     return undefined;
   }
 
-  /** When the next request is to be sent. */
+  /** The time at which the next request is due. */
   get #dueAt(): number {
     if (this.#lastCompleted === undefined) return this.mayStart ? this.#sendAt : Number.POSITIVE_INFINITY;
     const { sentAt, waitMs } = this.#lastCompleted;
@@ -258,7 +263,7 @@ export class Hold {
     return this.#current;
   }
 
-  /** The `wait_ms` of the next hold request. It is 0 while the node is not known to respond, so that a hung one shows at once. */
+  /** The `wait_ms` of the next hold request. It is 0 until the node has responded, so that a hung node is detected quickly. */
   get #waitMs(): number | undefined {
     const { ttlMs, shouldWait } = this.#spec;
     if (!shouldWait && this.#token === undefined) return undefined;
@@ -275,7 +280,7 @@ export class Hold {
     return `${this.#bodyPrefix},"ttl_ms":${ttlMs},"send":${this.#holdRequestCount}${token}${waitMs === undefined ? "" : `,"wait_ms":${waitMs}`}}`;
   }
 
-  /** Does what a node says of the hold, or returns what is wrong with it. */
+  /** Applies the reply to a hold request. Returns a failure message if the reply cannot be used. */
   #applyHoldReply(request: PendingAttempt, reply: Reply, now: number): string | undefined {
     switch (reply.state) {
       case "held":
@@ -306,12 +311,12 @@ export class Hold {
   }
 
   #applyGrant(request: PendingAttempt, { ttlMs, grants }: Reply & { state: "held" }, now: number): string | undefined {
-    // Never longer than asked for: a release counts on that.
+    // Cap the lease at the requested TTL, because `#clusterExpiryAt` relies on that bound.
     const deadline = request.sentAt + Math.min(ttlMs, this.#spec.ttlMs);
     const previous = this.#state.kind === "held" ? this.#state : undefined;
     if (previous === undefined && deadline <= now) return "the response arrived after the lease had expired";
     if (previous?.grants.some(({ token }, index) => token !== grants[index]?.token)) {
-      // They were taken anew, so they are other locks.
+      // Different fencing tokens mean a new grant, so the original one was lost.
       this.#end({ kind: "lost", reason: "unknown", note: "" }, now);
       return undefined;
     }
@@ -324,7 +329,7 @@ export class Hold {
   #applyReleaseReply(reply: Reply): string | undefined {
     if (reply.state === "unusable") return reply.failure;
     if (reply.state !== "ended" && reply.state !== "failed") return "unexpected response";
-    // Who gave up a wait has lost nothing.
+    // Cancelling a wait is not a loss.
     const wasHeld = this.#state.kind === "released" && this.#token !== undefined;
     if (reply.state === "ended" && reply.reason !== undefined && wasHeld) {
       this.#state = { kind: "lost", reason: reply.reason, note: "" };
@@ -334,7 +339,7 @@ export class Hold {
     return undefined;
   }
 
-  /** A node has answered, so what others say to earlier requests is no news. */
+  /** Records a successful response. Responses to earlier requests are stale from now on. */
   #recordSuccess(request: PendingAttempt): void {
     this.#pending = this.#pending.filter(({ number }) => number > request.number);
     this.#failover.onResponse(request.node);
@@ -346,12 +351,12 @@ export class Hold {
   }
 
   #recordFailure({ node, call, timeoutAt }: PendingAttempt, detail: string, priority: number, now: number): void {
-    // A holder that notices a failure this late was paused, so the node is not at fault.
+    // A failure noticed this late means that the process was paused, so the node is not at fault.
     if (this.#state.kind === "held" && now >= Math.min(this.#state.deadline, timeoutAt + TIMEOUT_MAX_MS)) return;
     if (call === "hold" && priority >= (this.failure?.priority ?? CONNECTION_ERROR)) this.failure = { node, detail, priority };
   }
 
-  /** Its message is what a node said, if one did. */
+  /** Returns the `unreachable` state, with the message of a node's error response if there was one. */
   #unreachableState(): State {
     return { kind: "failed", reason: "unreachable", message: this.failure?.priority === ERROR_RESPONSE ? this.failure.detail : "" };
   }

@@ -4,27 +4,27 @@ import { describeError, type Network } from "./network.js";
 import type { Request } from "./request.js";
 import { monotonic } from "./runtime.js";
 
-/** The maximum age of a lookup after a failure. */
+/** Minimum interval between DNS lookups that are triggered by failures. */
 const LOOKUP_INTERVAL_MIN_MS = 500;
 
 export interface HostListener {
-  /** The address that takes the host's requests has failed. */
+  /** Called when the host's active address fails. */
   failed(host: Host): void;
   reportedRole(host: Host, address: Address): void;
 }
 
 /**
- * One configured node, with the last known IP addresses of its name. Requests wait only for the first lookup, because a name
- * server may take longer than a TTL.
+ * A configured endpoint and the last known IP addresses of its host name. Requests wait only for the first DNS lookup, because a lookup can
+ * take longer than a lock's TTL.
  */
 export class Host implements AddressListener {
   readonly url: string;
-  /** The first one takes the requests. Empty until the name is resolved. */
+  /** The known addresses, of which the first is active. Empty until the name is resolved. */
   addresses: readonly Address[] = [];
   readonly #network: Network;
   readonly #token: AccessToken;
   readonly #listener: HostListener;
-  /** Absent if there is nothing to resolve. */
+  /** Undefined if the host is an IP address or the runtime resolves names itself. */
   readonly #resolve: (() => Promise<readonly string[]>) | undefined;
   #lookup: Promise<void> | undefined;
   #lookedUpAt = Number.NEGATIVE_INFINITY;
@@ -54,13 +54,13 @@ export class Host implements AddressListener {
     await this.#lookup;
   }
 
-  /** Looks the name up in the background, unless the last result is younger than `ageMaxMs`. */
+  /** Resolves the name in the background, unless the last lookup is more recent than `ageMaxMs`. */
   refresh(ageMaxMs: number): void {
     if (this.#resolve === undefined || this.#lookup !== undefined || monotonic() < this.#lookedUpAt + ageMaxMs) return;
     this.#lookup = this.#resolve()
       .then((ips) => this.#update(ips))
       .catch((error) => {
-        // The known addresses stay: their nodes may still be there.
+        // Keep the known addresses, because their nodes may still be reachable.
         this.#lookupError = describeError(error);
       })
       .then(() => {
@@ -99,7 +99,7 @@ export class Host implements AddressListener {
     const before = this.addresses;
     const kept = before.filter(({ target }) => ips.some((ip) => ip === target.ip));
     const added = [...new Set(ips)].filter((ip) => !before.some(({ target }) => ip === target.ip)).map((ip) => this.#newAddress(ip));
-    // New addresses come after the one in use, and before all that have failed.
+    // Insert new addresses after the active one and before those that have failed.
     const firstFailed = kept.findIndex((address) => address.failedAt >= 0 && !address.isLeader);
     kept.splice(firstFailed < 0 ? kept.length : firstFailed, 0, ...added);
     this.addresses = kept;

@@ -1,22 +1,22 @@
 import { importBuiltin } from "./builtin.js";
 
 const ID_DIGITS = 32;
-/** One call for many ids, because each call costs microseconds. */
+/** Random bytes are fetched in batches of this size, because each call takes microseconds. */
 const RANDOM_BYTES = 1024;
 const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
-/** What a program knows of itself. */
+/** The identity of this process, and a source of random ids. */
 export interface Identity {
-  /** Names this program in the search for deadlocks. */
+  /** The client id, used for deadlock detection. */
   readonly client: string;
-  /** `user@host:pid`; undefined where a program cannot know that. */
+  /** `user@host:pid`, or undefined if the runtime does not expose that information. */
   readonly owner: string | undefined;
   /** Returns 128 random bits, as 32 hexadecimal digits. */
   randomId(): string;
 }
 
 export async function createIdentity(): Promise<Identity> {
-  // Node.js 18 does not have it among its globals.
+  // Node.js 18 has no global `crypto`.
   const source = globalThis.crypto ?? (await importBuiltin("crypto")).webcrypto;
   let [digits, used] = ["", 0];
   const randomId = () => {
@@ -34,13 +34,13 @@ function toHex(bytes: Uint8Array): string {
 }
 
 async function defaultOwner(): Promise<string | undefined> {
-  // Deno would ask its user for permissions.
+  // Deno would prompt the user for permissions.
   if (!globalThis.process?.versions?.node || "Deno" in globalThis) return undefined;
   const { hostname, userInfo } = await importBuiltin("os");
   return `${currentUserName(userInfo)}@${hostname()}:${process.pid}`;
 }
 
-/** Containers often run as a user who has none. */
+/** Returns the user name, or the uid if the user has no name, which is common in containers. */
 function currentUserName(userInfo: () => { readonly username: string }): string {
   try {
     return userInfo().username;

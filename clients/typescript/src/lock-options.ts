@@ -2,7 +2,7 @@ import type { HoldSpec } from "./hold.js";
 
 /** The mode in which to acquire a lock. */
 export interface LockMode {
-  /** Any number of clients can hold a `shared` lock at once. Default: `exclusive`. */
+  /** Any number of clients can hold a `shared` lock concurrently. Default: `exclusive`. */
   readonly mode?: "exclusive" | "shared" | undefined;
   /** How many permits of a semaphore to acquire. */
   readonly permits?: number | undefined;
@@ -28,9 +28,9 @@ export interface LockOptions extends LockMode {
    * clock is behind.
    */
   readonly atLeastMs?: number | undefined;
-  /** How long the lock cannot be acquired after it is lost. */
+  /** How long the lock stays unavailable to all clients after it is lost. */
   readonly lockDelayMs?: number | undefined;
-  /** Free text that other clients see with the holder. */
+  /** Free-form text that other clients see next to the holder. */
   readonly metadata?: string | undefined;
   /**
    * Names the requesting task, for deadlock detection: if named tasks would wait for each other, one of them gets a
@@ -55,7 +55,7 @@ interface Requester {
 /** Translates the arguments of an acquire into the fields of the HTTP API. */
 export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): HoldSpec {
   const { mode, permits, limit, metadata, actor, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false } = options;
-  // A node says what else is wrong with a number. This client counts on that one itself.
+  // The node validates the other options. These two are checked here because the client computes deadlines from them.
   if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is not a positive number of milliseconds`);
   if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);
   const fields = {

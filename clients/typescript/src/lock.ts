@@ -10,16 +10,16 @@ import { createCheckingController } from "./signal.js";
 import { sleep } from "./sleep.js";
 import { errorForState } from "./state-error.js";
 
-/** How often a wait for `atLeastMs` reads the clock, because timers stop while the machine is suspended. */
+/** How often the wait for `atLeastMs` checks the clock. Timers stop while the machine is suspended. */
 const CLOCK_CHECK_MS = 1_000;
 
 /** One or more held locks. They are renewed in the background until they are released or lost. */
 export class Lock implements AsyncDisposable {
-  /** All the locks, in the order of the request. */
+  /** All granted locks, in request order. */
   readonly grants: readonly [Grant, ...Grant[]];
   readonly #renewer: Renewer;
   readonly #releases: PendingReleases;
-  /** Created on first use, because it costs more than the rest of an acquire. */
+  /** Created lazily, because it is more expensive than the rest of an acquire. */
   #controller: AbortController | undefined;
   #loss: Error | undefined;
   #isReleasedInBackground = false;
@@ -92,8 +92,8 @@ export class Lock implements AsyncDisposable {
   }
 
   /**
-   * @internal Returns what to tell of an error in the work under the lock. If the signal has ended a call there, the loss is
-   * what matters, and not which call it was.
+   * @internal Returns the error to throw for a failed callback. An abort caused by the loss of the lock becomes a {@link LockLostError}
+   * with the original error as its cause.
    */
   translateError(error: unknown): unknown {
     const { signal } = this;
@@ -123,15 +123,15 @@ export class Lock implements AsyncDisposable {
       await sleep(Math.min(left, CLOCK_CHECK_MS), [this.signal, this.#cancelSignal]);
   }
 
-  /** Releases the locks, once `atLeastMs` has passed. It does not throw: if they were lost earlier, `signal` is aborted. */
+  /** Releases the locks once `atLeastMs` has passed. Never throws; if the locks were lost earlier, `signal` is aborted. */
   release(): Promise<void> {
     if (this.#isReleasedInBackground) return Promise.resolve();
     return this.#minimumHoldLeftMs > 0 ? this.#waitForMinimumHold().then(() => this.#renewer.release()) : this.#renewer.release();
   }
 
   /**
-   * Releases the locks without waiting for the cluster, once `atLeastMs` has passed. This handle counts as released at once. When
-   * this client acquires one of the locks again, it first waits for the release.
+   * Releases the locks once `atLeastMs` has passed, without waiting for the cluster. This handle counts as released immediately. If this
+   * client acquires one of the locks again, it first waits for the release.
    */
   releaseInBackground(): void {
     if (this.#isReleasedInBackground) return;
@@ -144,12 +144,16 @@ export class Lock implements AsyncDisposable {
   /** Releases the locks at the end of an `await using` block. Throws a {@link LockLostError} if they were lost earlier. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.release();
-    // What `check` throws ends the block. A second error would hide it in a SuppressedError, which no `catch` looks for.
+    // If `check` has thrown, that error is already propagating. Throwing again would wrap it in a SuppressedError, which callers do not
+    // expect.
     if (!this.#hasCheckThrown) this.throwIfLostInUse();
   }
 }
 
-/** Whether a call has failed because its signal was aborted for this reason. Node.js names that as the cause, and `fetch` throws it. */
+/**
+ * Returns whether `error` results from a signal that was aborted with `reason`. Node.js APIs set the reason as the `cause` of an
+ * `AbortError`; `fetch` throws the reason itself.
+ */
 function isAbortError(error: unknown, reason: unknown): boolean {
   const { name, cause } = (error ?? {}) as { name?: unknown; cause?: unknown };
   return cause === undefined ? name === "AbortError" : cause === reason;

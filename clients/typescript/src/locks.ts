@@ -14,7 +14,7 @@ import { errorForState } from "./state-error.js";
 import { Transport } from "./transport.js";
 import { WaitReporter } from "./wait-reporter.js";
 
-/** The parts of a client that are created at its first use. */
+/** The parts of a client that are created on first use. */
 interface Components extends RenewerContext {
   readonly settings: Settings;
   readonly identity: Identity;
@@ -29,7 +29,7 @@ export class Locks implements AsyncDisposable {
   #components: Components | undefined;
   #setup: Promise<Components> | undefined;
 
-  /** A string is short for `{ nodes }`. */
+  /** Creates a client. A string is shorthand for `{ nodes }`. */
   constructor(options?: LocksOptions | string) {
     this.#settings = options === undefined ? undefined : resolveSettings(typeof options === "string" ? { nodes: options } : options);
     this.#onWait = typeof options === "object" ? options.onWait : undefined;
@@ -50,7 +50,7 @@ export class Locks implements AsyncDisposable {
     const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, trailingWork];
     if (typeof work !== "function") throw new TypeError("request: missing the callback to run while the lock is held");
     const lock = await this.acquire(locks, options);
-    // Only with `ifAvailable`, for which `work` takes null.
+    // The lock is null only with `ifAvailable`, and that overload's callback accepts null.
     if (lock === null) return await work(lock as unknown as Lock);
     let result: Awaited<T>;
     try {
@@ -91,7 +91,7 @@ export class Locks implements AsyncDisposable {
       }
       if (state.kind === "held") return new Lock(renewer, state.grants, components.clock, this.#releases, options);
       if (state.kind === "refused" && state.reason === "held") return null;
-      // The queue position has expired, for example while the machine was suspended. The request is queued again.
+      // If the queue position expired, for example during a system suspend, queue again.
       const hasLeftQueue = state.kind === "lost" && (state.reason === "expired" || state.reason === "unknown");
       if (!hasLeftQueue) throw errorForState(state, names, renewer.failure);
     }
@@ -111,7 +111,7 @@ export class Locks implements AsyncDisposable {
     return this.close();
   }
 
-  /** A failure is not remembered, because a missing file may appear later. */
+  /** Initializes the client. A failure is not cached, because a missing file may appear later. */
   async #setUp(): Promise<Components> {
     this.#setup ??= createComponents(this.#settings ?? resolveSettings({}), this.#onWait).finally(() => {
       this.#setup = undefined;

@@ -11,14 +11,19 @@ export interface Target {
 }
 
 /**
- * Why a WebSocket ended. `unreachable`: TCP or TLS failed. `rejected`: the upgrade got another response than 101.
- * `unauthorized`: status 401 or close code 1008. `malformed`: the peer violated the protocol.
+ * Why a WebSocket closed.
+ *
+ * - `unreachable`: the TCP connect or the TLS handshake failed.
+ * - `rejected`: the upgrade was not accepted.
+ * - `unauthorized`: status 401 or close code 1008.
+ * - `malformed`: the peer violated the protocol.
+ * - `closed`: any other cause.
  */
 export type CloseCause = "unreachable" | "rejected" | "unauthorized" | "malformed" | "closed";
 
 export interface SocketListener {
   message(text: string): void;
-  /** May be called more than once. The first call has the cause. */
+  /** May be called more than once. Only the first call reports the real cause. */
   closed(cause: CloseCause, detail: string): void;
 }
 
@@ -30,18 +35,18 @@ export interface Socket {
   close(): void;
 }
 
-/** The I/O of a runtime. No method calls a callback before it has returned. */
+/** The network I/O of a JavaScript runtime. Methods never invoke their callbacks synchronously. */
 export interface Network {
   /** How long a WebSocket stays open without requests. */
   readonly idleMs: number;
-  /** Returns the IP addresses of a host name. Absent if the runtime does not let the client choose one. */
+  /** Resolves a host name to its IP addresses. Undefined if the runtime does not let the client choose an address. */
   readonly resolve?: (name: string) => Promise<readonly string[]>;
-  /** Sends a plain request. `done` receives the response or the reason for a failure. Returns a function that cancels it. */
+  /** Sends a plain HTTP request and returns a function that cancels it. `done` receives the response or a failure message. */
   post(target: Target, call: Call, body: string, token: string | undefined, done: (result: RawResponse | string) => void): () => void;
   open(target: Target, token: string | undefined, listener: SocketListener): Socket;
-  /** Calls `flush` once the code that is ready to run has made its requests. */
+  /** Calls `flush` after the code that is already runnable, so that its requests are sent in one batch. */
   defer(flush: () => void): void;
-  /** The length in UTF-8. */
+  /** Returns the length of `text` in UTF-8 bytes. */
   byteLength(text: string): number;
 }
 
@@ -49,7 +54,7 @@ export function headersFor(token: string | undefined): Record<string, string> {
   return token === undefined ? {} : { authorization: `Bearer ${token}` };
 }
 
-/** `fetch` has one message for all failures, so its cause is preferred. */
+/** Describes a network error. Prefers the cause, because `fetch` uses the same message for all failures. */
 export function describeError(error: unknown): string {
   const { cause, code, message } = error as { cause?: { code?: string; message?: string }; code?: string; message?: string };
   if (code === "EPROTO") return "TLS handshake failed; if this node does not use TLS, use an http:// address";

@@ -11,7 +11,10 @@ export function parseNodes(list: string, usesTls: boolean): string[] {
   return nodes;
 }
 
-/** Describes the first of these entries. A password may contain separators, so nothing before the last "@" is shown. */
+/**
+ * Returns the error for the first of `entries`. A password may contain list separators and so span several entries, which is why everything
+ * before the last "@" is redacted.
+ */
 function invalidEntryError(entries: readonly string[], failure: string): Error {
   const withCredentials = entries.filter((entry) => entry.includes("@")).at(-1);
   const redacted = (withCredentials ?? entries[0] ?? "").replace(/^.*@/, "").replace(/([?#]).*/, "$1…");

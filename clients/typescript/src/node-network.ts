@@ -5,20 +5,20 @@ import { importBuiltin } from "./builtin.js";
 import { type Call, describeError, headersFor, type Network, type Target } from "./network.js";
 import { NodeSocket } from "./node-socket.js";
 
-/** Firewalls drop idle connections silently. This is below all timeouts in common use. */
+/** Idle timeout for connections. Firewalls drop idle connections silently, and this is below their common timeouts. */
 const IDLE_MS = 15_000;
-/** Plain connections per address. At most 100 carry long polls, and other requests share the rest. */
+/** Maximum number of plain HTTP connections per address. At most 100 carry long polls; other requests share the rest. */
 const CONNECTIONS_MAX = 150;
 const IDLE_CONNECTIONS_MAX = 16;
 
-/** The flushes that are scheduled, for all clients. */
+/** The scheduled flushes of all clients in this process. */
 let flushes: (() => void)[] | undefined;
 
 function flushAll(): void {
   for (const flush of flushes?.splice(0) ?? []) flush();
 }
 
-/** I/O through the modules of Node.js. Unlike `fetch`, they accept a CA, and the IP address to dial. */
+/** Creates a {@link Network} based on the Node.js modules, which unlike `fetch` accept a custom CA and an IP address to dial. */
 export async function createNodeNetwork(ca: string | undefined): Promise<Network> {
   const modules = [
     importBuiltin("http"),
@@ -45,7 +45,7 @@ export async function createNodeNetwork(ca: string | undefined): Promise<Network
       port: port || (isTls ? 443 : 80),
       path: pathname,
       headers: { host, ...headers },
-      // A `lock` call is rare, and its connection would stay open beside the WebSocket.
+      // `lock` calls are rare, so they bypass the pool rather than leave a connection open next to the WebSocket.
       agent: (call === "hold" || call === "release") && (isTls ? httpsAgent : httpAgent),
     };
     if (ca !== undefined) options.ca = ca;
@@ -69,7 +69,7 @@ export async function createNodeNetwork(ca: string | undefined): Promise<Network
           response.on("error", (error) => done(describeError(error)));
           response.on("end", () => done({ status: response.statusCode ?? 0, text: parts.join("") }));
         });
-        // The peer may have closed an idle connection just now, which is no failure of the node.
+        // The peer may have just closed a pooled connection. That is not a node failure, so retry.
         request.on("error", (error) => (request.reusedSocket && !isCancelled ? attempt() : done(describeError(error))));
         request.end(body);
       };

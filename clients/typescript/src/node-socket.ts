@@ -10,7 +10,10 @@ type Crypto = typeof import("node:crypto");
 const ACCEPT_SUFFIX = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const [NORMAL_CLOSURE, POLICY_VIOLATION] = [1000, 1008];
 
-/** A WebSocket client. Node.js has none before version 22, and the later one accepts neither a CA nor an IP address. */
+/**
+ * A minimal WebSocket client. Node.js has none before version 22, and the built-in one accepts neither a custom CA nor an IP address to
+ * dial.
+ */
 export class NodeSocket implements Socket {
   readonly #upgrade: ClientRequest;
   readonly #crypto: Crypto;
@@ -19,7 +22,7 @@ export class NodeSocket implements Socket {
   #isUpgraded = false;
   #keepsProcessAlive = false;
 
-  /** `start` begins a GET request with these headers. */
+  /** `start` must create a GET request with the given headers. */
   constructor(start: (headers: Record<string, string>) => ClientRequest, crypto: Crypto, listener: SocketListener) {
     this.#crypto = crypto;
     this.#listener = listener;
@@ -66,7 +69,7 @@ export class NodeSocket implements Socket {
     else this.#socket?.unref();
   }
 
-  /** Does not wait for the peer's close frame, because the peer may hang. */
+  /** Closes the socket without waiting for the peer's close frame, because the peer may be hung. */
   close(): void {
     if (this.#isUpgraded) this.#write(CLOSE, Buffer.from([NORMAL_CLOSURE >> 8, NORMAL_CLOSURE & 0xff]));
     else this.#upgrade.destroy();

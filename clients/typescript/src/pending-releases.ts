@@ -7,17 +7,17 @@ import type { Renewer } from "./renewer.js";
 import { monotonic } from "./runtime.js";
 import { sleep } from "./sleep.js";
 
-/** With this many pending releases, an acquire waits for the oldest. */
+/** Once this many releases are pending, an acquire waits for the oldest one. */
 const PENDING_MAX = 10_000;
 const CHECK_INTERVAL_MS = 500;
 
-/** The background releases of one client that are neither confirmed nor given up. */
+/** Tracks a client's background releases until they are confirmed or abandoned. */
 export class PendingReleases {
   readonly #all = new ChurnMap<Renewer, Renewer>();
   readonly #byLock = new ChurnMap<string, Set<Renewer>>();
   readonly #byActor = new ChurnMap<string, Set<Renewer>>();
 
-  /** Starts to release these locks. */
+  /** Starts a background release. */
   start(renewer: Renewer, actor: string | undefined): void {
     void renewer.release();
     if (renewer.isFinished) return;
@@ -31,7 +31,10 @@ export class PendingReleases {
     });
   }
 
-  /** Returns a release that must end before this acquire is sent. One by the same actor could look like a deadlock. */
+  /**
+   * Returns a pending release that must finish before this acquire is sent, if any. That includes releases by the same actor, which could
+   * otherwise cause a false deadlock.
+   */
   blocker(names: readonly string[], actor: string | undefined): Renewer | undefined {
     if (this.#all.size === 0) return undefined;
     let blockers = this.#all.size >= PENDING_MAX ? this.#all : actor === undefined ? undefined : this.#byActor.get(actor);
@@ -39,7 +42,7 @@ export class PendingReleases {
     return blockers?.values().next().value;
   }
 
-  /** Resolves once the acquire has no {@link blocker}. If the nodes fail, it rejects when the acquire itself would. */
+  /** Waits until the acquire has no {@link blocker}. If no node is reachable, rejects after the same timeout as the acquire would. */
   async wait(names: readonly string[], { actor, signal, ifAvailable }: LockOptions): Promise<void> {
     let failingSince = Number.POSITIVE_INFINITY;
     for (let blocker = this.blocker(names, actor); blocker; blocker = this.blocker(names, actor)) {
@@ -55,7 +58,7 @@ export class PendingReleases {
     }
   }
 
-  /** Waits for all of them, each for as long as `Lock.release` would. */
+  /** Waits for all pending releases, with the same timeout as `Lock.release`. */
   async flush(): Promise<void> {
     await Promise.all([...this.#all.values()].map((renewer) => renewer.release()));
   }

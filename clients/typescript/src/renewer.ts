@@ -7,37 +7,37 @@ import { Slots, type SlotUser } from "./slots.js";
 import type { Transport } from "./transport.js";
 import type { WaitReporter } from "./wait-reporter.js";
 
-/** Timers stop while the machine is suspended, so a hold reads the clock at least this often. */
+/** Maximum interval between clock checks. Timers stop during a suspend, so a long timer would detect an expiry late. */
 const CLOCK_CHECK_MS = 1_000;
-/** How long `release` waits for its confirmation. The retries continue after that. */
+/** How long `release` waits for confirmation. Retries continue in the background afterwards. */
 const RELEASE_TIMEOUT_MS = 3_000;
 /**
- * The requests of a release keep the process alive for this long. Then it is retried once per such period, at the same moment
- * for all holds, and waits for half of it. The process can exit in the other half.
+ * An unconfirmed release is retried at the normal rate for this long, which keeps the process alive. After that it is retried in rounds of
+ * this length, aligned across all holds. Requests are cancelled halfway through a round, so the process can exit in the second half.
  */
 const RELEASE_ROUND_MS = 5_000;
-/** A shorter wait is not reported. */
+/** Waits shorter than this are not reported. */
 const REPORT_AFTER_MS = 1_000;
-/** First requests in flight, on a WebSocket and otherwise. A larger burst would make responses late, and so cause repetitions. */
+/** Maximum number of initial requests in flight, over a WebSocket and over plain HTTP. A larger burst would cause timeouts and retries. */
 const [STARTING_MAX, STARTING_PLAIN_MAX] = [512, 50];
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** The plain long polls of this process. Each needs a connection, and a browser has six per address for all its tabs. */
+/** Limits this process's long polls over plain HTTP. Each occupies a connection, and a browser allows six per host across all tabs. */
 const longPolls = new Slots(() => (IS_PAGE ? 4 : 100));
 
-/** Only a web page has this event. */
+/** The `pagehide` event API, which exists only in a web page. */
 interface Page {
   addEventListener?(type: "pagehide", listener: () => void): void;
   removeEventListener?(type: "pagehide", listener: () => void): void;
 }
 const page = globalThis as Page;
 
-/** What the holds of one client share. */
+/** The state shared by all holds of a client. */
 export interface RenewerContext {
   readonly clock: Clock;
   readonly transport: Transport;
   readonly waitReporter: WaitReporter;
-  /** From {@link startingSlots}. */
+  /** Limits the initial requests in flight. Created by {@link createStartSlots}. */
   readonly startSlots: Slots;
 }
 
@@ -45,12 +45,12 @@ export function createStartSlots(transport: Transport): Slots {
   return new Slots(() => (transport.current?.isConnected ? STARTING_MAX : STARTING_PLAIN_MAX));
 }
 
-/** Drives a {@link Hold}: it sends the requests, delivers the responses, and runs the timer. */
+/** Drives a {@link Hold}: sends its requests, delivers the responses and runs its timer. */
 export class Renewer implements Sender, SlotUser {
   /** Resolves with the first state that is not `waiting`. */
   readonly settled: Promise<State>;
   readonly names: readonly string[];
-  /** Called when the locks are lost, before anything else runs. */
+  /** Called synchronously when the locks are lost, before any other code can observe the loss. */
   onLoss: (() => void) | undefined;
 
   readonly #hold: Hold;
@@ -64,9 +64,10 @@ export class Renewer implements Sender, SlotUser {
   #timerAt = NEVER;
   #isTimerUnrefed = false;
   #reportWaitAt: number;
-  /** When a release begins to be retried only once per round, when the next round is, and when its open requests end. */
+  /** The time from which the release is retried only once per round. See {@link RELEASE_ROUND_MS}. */
   #roundsFrom = NEVER;
   #nextRoundAt = 0;
+  /** The time at which the current round's pending requests are cancelled. */
   #roundEndsAt = NEVER;
   #confirmation: Promise<void> | undefined;
   #confirmDeadline = NEVER;
@@ -91,14 +92,14 @@ export class Renewer implements Sender, SlotUser {
     this.#step(now);
   }
 
-  /** The state at this moment. */
+  /** The current state. Checks the local deadline first. */
   get state(): State {
     const { state } = this.#hold;
     if (state.kind === "held" && this.#context.clock.now() >= state.deadline) this.#step();
     return this.#hold.state;
   }
 
-  /** For how long the locks are held without another renewal. */
+  /** Milliseconds until the local deadline, or 0 if the locks are not held. */
   get leftMs(): number {
     const { state } = this;
     return state.kind === "held" ? state.deadline - this.#context.clock.now() : 0;
@@ -119,23 +120,23 @@ export class Renewer implements Sender, SlotUser {
     return this.#hold.isFailing;
   }
 
-  /** What is wrong with the nodes, if anything. */
+  /** A description of the current node failure, or an empty string. */
   get failure(): string {
     const { failure } = this.#hold;
     return failure ? `${this.#context.transport.hosts[failure.node]?.url}: ${failure.detail}` : "";
   }
 
-  /** Whether the cluster may still have the hold, although it has ended here. */
+  /** Whether the hold may still exist on the cluster although it has ended locally. */
   get mayRemainOnCluster(): boolean {
     return this.#hold.mayRemainOnCluster;
   }
 
-  /** Whether the hold has ended, and its release is confirmed, given up or unnecessary. */
+  /** Whether the hold has ended and its release is confirmed, abandoned or unnecessary. */
   get isFinished(): boolean {
     return this.#hold.isFinished;
   }
 
-  /** Resolves once {@link isOver}. */
+  /** Resolves once {@link isFinished} is true. */
   get finished(): Promise<void> {
     this.#finished ??= new Promise((resolve) => this.onFinished(resolve));
     return this.#finished;
@@ -147,7 +148,10 @@ export class Renewer implements Sender, SlotUser {
     else this.#finishListeners.push(listener);
   }
 
-  /** Releases the locks. Resolves once {@link isOver}, or after {@link CONFIRM_MS}, and keeps the process alive until then. */
+  /**
+   * Releases the locks. Resolves once the hold is finished or {@link RELEASE_TIMEOUT_MS} has elapsed, and keeps the process alive until
+   * then.
+   */
   release(): Promise<void> {
     const now = this.#context.clock.now();
     if (this.#confirmation === undefined) {
@@ -162,7 +166,7 @@ export class Renewer implements Sender, SlotUser {
     return confirmation;
   }
 
-  /** Ends the wait for the locks. */
+  /** Cancels the acquire, and releases the locks if they were already granted. */
   cancel(): void {
     this.#hold.release(this.#context.clock.now());
     this.#step();
@@ -173,7 +177,7 @@ export class Renewer implements Sender, SlotUser {
     this.#step();
   }
 
-  /** Retries the release at the normal pace for another round, because an acquire waits for it. */
+  /** Keeps retrying the release at the normal rate for another round, because an acquire is waiting for it. */
   keepRetrying(): void {
     const now = this.#context.clock.now();
     this.#postponeRounds(now);
@@ -197,7 +201,10 @@ export class Renewer implements Sender, SlotUser {
     this.#step(now);
   }
 
-  /** A WebSocket closes with its page, possibly before it has sent the release. A plain request outlives the page. */
+  /**
+   * Releases the locks when the page closes. The WebSocket may close before it sends the release, so the release is also sent over plain
+   * HTTP, which outlives the page.
+   */
   #releaseOnPageHide(): void {
     this.#hold.abandon(this.#context.clock.now(), "the page was closed");
     this.#step();
@@ -230,7 +237,7 @@ export class Renewer implements Sender, SlotUser {
     const { state, isQueued } = this.#hold;
     if (this.#isStarting && (isQueued || state.kind !== "waiting")) {
       this.#isStarting = false;
-      // If no node responds, the holds that have not started must find that out soon, too.
+      // If the cluster is unreachable, start all queued holds so that they also fail promptly.
       this.#context.startSlots.release(this, state.kind === "failed" && state.reason === "unreachable");
     }
     if (state.kind === this.#publishedKind) return;
@@ -278,7 +285,7 @@ export class Renewer implements Sender, SlotUser {
     const { state, node } = this.#hold;
     if ((state.kind === "waiting" || state.kind === "held") && this.#context.transport.addressOf(node)?.isPlain) {
       this.#usesLongPolls = true;
-      // A holder only learns of a loss sooner, whereas a waiter leaves a granted lock unused.
+      // Waiters have priority: without a long poll a waiter leaves a granted lock idle, whereas a holder only detects a loss later.
       return state.kind === "held" ? longPolls.acquireSpare(this) : longPolls.acquire(this);
     }
     this.#releaseLongPoll();
@@ -308,7 +315,8 @@ export class Renewer implements Sender, SlotUser {
   #schedule(now: number): void {
     const dueAt = now >= this.#roundsFrom ? this.#nextRoundAt : this.#hold.wakeAt;
     const wakeAt = Math.min(dueAt, this.#roundEndsAt, this.#confirmDeadline, now + CLOCK_CHECK_MS);
-    // An earlier timer is kept, so a short hold needs only one. Not in a page: browsers throttle chains of timers.
+    // Reuse a timer that fires earlier, so that a short hold needs only one. Pages always set a new timer, because browsers throttle
+    // chained timers.
     const keepsProcessAlive = this.#roundsFrom === NEVER || this.#confirmDeadline !== NEVER;
     if (wakeAt < this.#timerAt || IS_PAGE || (keepsProcessAlive && this.#isTimerUnrefed)) {
       clearTimeout(this.#timer);

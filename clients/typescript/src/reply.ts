@@ -10,27 +10,27 @@ export interface Grant {
   readonly token: bigint;
 }
 
-/** A response: as text from a plain request, or already parsed from a WebSocket message. */
+/** An undecoded response: the text of a plain HTTP response, or the parsed JSON from a WebSocket message. */
 export type RawResponse = { readonly status: number } & ({ readonly text: string } | { readonly body: unknown });
 
-/** What a node said. */
+/** A decoded response. */
 export type Reply =
   | { readonly state: "held"; readonly ttlMs: number; readonly grants: readonly [Grant, ...Grant[]] }
   | { readonly state: "waiting" }
   | { readonly state: "lost"; readonly reason: LossReason; readonly note: string }
   | { readonly state: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
-  /** The answer to a release. With a reason, the locks had been lost before. */
+  /** The response to a release. `reason` is set if the locks had already been lost. */
   | { readonly state: "ended"; readonly reason: LossReason | undefined }
-  /** An error that every node would give. */
+  /** A non-retryable error: every node would return the same. */
   | { readonly state: "failed"; readonly reason: string; readonly message: string }
-  /** Nothing that counts: another node may do better. */
+  /** An invalid response or a retryable error. Another node may succeed. */
   | { readonly state: "unusable"; readonly failure: string };
 
 const NON_RETRYABLE_STATUSES: ReadonlySet<number> = new Set([400, 401, 403, 405, 409, 413, 415, 429]);
 const LOSS_REASONS: ReadonlySet<string> = new Set<LossReason>(["released", "expired", "forced", "cancelled", "lease_closed"]);
-/** Of a text that no node wrote. */
+/** Maximum length of an unrecognized response body in an error message. */
 const QUOTED_LENGTH_MAX = 200;
-/** Of many shared holders, only this many are named. */
+/** Maximum number of holders to list by name. */
 const OWNERS_MAX = 3;
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -42,13 +42,13 @@ export function parseReply(response: RawResponse): Reply {
   if (reply !== undefined) return reply;
   const reason = stringField(body, "reason");
   const message = stringField(body, "message");
-  // Without a reason, it is a proxy that said so.
+  // An error without a `reason` comes from a proxy, so it is retryable.
   if (NON_RETRYABLE_STATUSES.has(status) && reason) return { state: "failed", reason, message: message || reason };
   const text = "text" in response ? response.text : (JSON.stringify(response.body) ?? "");
   return { state: "unusable", failure: `HTTP ${status}, ${message || `not a Leasehold response: ${quoteTruncated(text)}`}` };
 }
 
-/** The owners in a response of `/v1/lock`. Empty if there are none. */
+/** Lists the owners in a `/v1/lock` response. Returns an empty string if the lock has no holders. */
 export function formatHolders(response: RawResponse): string {
   const owners = arrayField(bodyOf(response), "holders").map((holder) => stringField(holder, "owner"));
   return owners.slice(0, OWNERS_MAX).join(", ") + (owners.length > OWNERS_MAX ? " and others" : "");
@@ -83,7 +83,7 @@ function areGrants(grants: (Grant | undefined)[]): grants is [Grant, ...Grant[]]
   return grants.length > 0 && !grants.includes(undefined);
 }
 
-/** One who waits in a cycle. Its actor stands behind the name of its process. */
+/** Describes one wait in a deadlock cycle. The node reports the actor as `client/actor`. */
 function formatCycleEntry(waiter: Fields): string {
   const actor = stringField(waiter, "actor").split("/").at(-1);
   return `${stringField(waiter, "owner")}${actor && ` in ${actor}`} waits for ${stringField(waiter, "waits_for")}`;

@@ -3,32 +3,32 @@ import type { Connection } from "./connection.js";
 import type { Call } from "./network.js";
 import type { RawResponse } from "./reply.js";
 
-/** Receives the outcome of a request: at most one, and none after {@link Request.cancel}. */
+/** Receives the outcome of a request at most once, and never after {@link Request.cancel}. */
 export interface Sender {
   responded(request: Request, response: RawResponse): void;
-  /** `isInterruption`: the connection ended, but the node is not known to fail. */
+  /** `isInterruption` is true if the connection closed without any sign that the node has failed. */
   failed(request: Request, detail: string, isInterruption: boolean): void;
 }
 
-/** One request, and where it has been sent. */
+/** A request, with the address and connection that it was sent on. */
 export class Request {
   readonly #sender: Sender;
   readonly call: Call;
   readonly body: string;
-  /** The number that the hold gave it. */
+  /** The sequence number assigned by the hold. */
   readonly number: number;
   readonly isLongPoll: boolean;
   isOpen = true;
-  /** How many addresses of its host were unreachable. */
+  /** The number of the host's addresses that were unreachable for this request. */
   unreachableCount = 0;
   address: Address | undefined;
-  /** Absent for a plain request. */
+  /** Undefined for a plain HTTP request. */
   connection: Connection | undefined;
-  /** Its number on the connection. */
+  /** The number that matches this request to its response on the WebSocket. */
   n = 0;
-  /** How many responses its connection, or its address for a plain request, had received when it was sent. */
+  /** The receive count of the connection (or of the address, for plain HTTP) at the time this request was sent. */
   receivedBefore = 0;
-  /** Cancels a plain request. */
+  /** Cancels a plain HTTP request. */
   abort: (() => void) | undefined;
 
   constructor(sender: Sender, call: Call, body: string, number = 0, isLongPoll = false) {

@@ -1,6 +1,6 @@
 /**
- * Where this program runs, and its timers and clocks as they were when this module was loaded: tests put others in their place,
- * and then no lock would be renewed.
+ * The timer functions, captured at load time like the clocks below. An application's tests may install fake timers, which would otherwise
+ * stop renewals.
  */
 export const { setTimeout, clearTimeout } = globalThis;
 
@@ -19,21 +19,21 @@ export function setBackgroundTimeout(action: () => void, ms: number): Timer {
   return timer;
 }
 
-/** Whether this is a web page, also one that a test imitates. */
+/** Whether this code runs in a web page, or in a test environment that emulates one. */
 export const IS_PAGE = "document" in globalThis;
 
-/** Deno and Bun say that they are Node.js, too. */
+/** Whether this is Node.js itself. Deno and Bun also set `process.versions.node`. */
 export const IS_NODE = globalThis.process?.versions?.node !== undefined && !("Deno" in globalThis) && !("Bun" in globalThis);
 
 const [performance, wallNow] = [globalThis.performance, Date.now];
 const monotonicNow = performance.now;
 
-/** Milliseconds that never go back, but may stand still while the machine sleeps. */
+/** Returns the monotonic time in milliseconds. This clock may stop while the machine is suspended. */
 export function monotonic(): number {
   return monotonicNow.call(performance);
 }
 
-/** The time of day, in milliseconds. */
+/** Returns the wall clock time in milliseconds. */
 export function wall(): number {
   return wallNow();
 }

@@ -28,12 +28,12 @@ export interface LocksOptions {
   readonly onWait?: (message: string) => void;
 }
 
-/** A text, or the file that has it, with the variable that names the file. */
+/** A literal value, or a file that contains the value, with the environment variable that named the file. */
 export type Source = { readonly text: string } | { readonly file: string; readonly variable: string };
 
-/** What {@link LocksOptions} and the environment come to. */
+/** The settings resolved from {@link LocksOptions} and the environment. */
 export interface Settings {
-  /** Each as `http://host:port`, perhaps with a path. */
+  /** Base URLs such as `http://host:port`, optionally with a path prefix. */
   readonly nodes: readonly string[];
   readonly namespace: string | undefined;
   readonly token: Source | undefined;
@@ -41,7 +41,7 @@ export interface Settings {
   readonly owner: string | undefined;
 }
 
-/** Reads the options; what they leave out comes from the environment. */
+/** Resolves the options, using environment variables for those that are omitted. */
 export function resolveSettings(options: LocksOptions, variable: (name: string) => string | undefined = readEnvironment): Settings {
   const text = (given: string | undefined) => (given === undefined ? undefined : { text: given });
   const fileSource = (name: string) => {
@@ -49,7 +49,7 @@ export function resolveSettings(options: LocksOptions, variable: (name: string) 
     return file === undefined ? undefined : { file, variable: name };
   };
   const ca = text(options.ca) ?? fileSource("LEASEHOLD_TLS_CA");
-  // `leasehold lock` tells its command the fencing token in the same variable.
+  // `leasehold lock` uses the same variable to pass a fencing token to its command.
   const isAccessToken = variable("LEASEHOLD_TOKEN")?.startsWith("lht_");
   const token = text(options.token) ?? fileSource("LEASEHOLD_TOKEN_FILE") ?? text(isAccessToken ? variable("LEASEHOLD_TOKEN") : undefined);
   const given = options.nodes ?? variable("LEASEHOLD_HTTP") ?? pageOrigin() ?? `127.0.0.1:${DEFAULT_PORT}`;
@@ -64,13 +64,13 @@ export function resolveSettings(options: LocksOptions, variable: (name: string) 
   return { nodes, namespace: options.namespace ?? variable("LEASEHOLD_NAMESPACE"), token, ca, owner: options.owner };
 }
 
-/** Returns whether nobody can read on the way what is sent there. */
+/** Returns whether the endpoint uses TLS or is on the loopback interface. */
 function isSecureEndpoint(node: string): boolean {
   const { protocol, hostname } = new URL(node);
   return protocol === "https:" || /^(localhost|.*\.localhost|127(\.\d+){3}|\[::1\])$/.test(hostname);
 }
 
-/** The address that this page came from, if this is one. */
+/** Returns the origin of the web page, or `undefined` outside a browser. */
 function pageOrigin(): string | undefined {
   const origin = (globalThis as { location?: { origin?: string } }).location?.origin;
   return origin?.startsWith("http") ? origin : undefined;
@@ -80,7 +80,7 @@ export function trimQuotes(text: string): string {
   return text.replace(/^["'\s]+|["'\s]+$/g, "");
 }
 
-/** A variable of the environment, without blanks and quotes around it: not every program removes them. */
+/** Reads an environment variable. Trims surrounding whitespace and quotes, because some launchers pass them through. */
 function readEnvironment(name: string): string | undefined {
   try {
     return trimQuotes(globalThis.process?.env?.[name] ?? "") || undefined;

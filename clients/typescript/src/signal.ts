@@ -1,6 +1,6 @@
 /**
- * Returns a controller whose signal calls `look` before it says whether it is aborted. So code that runs without a break
- * hears of what the clock has ended, although no event and no timer gets through to it.
+ * Returns a controller whose signal calls `check` whenever `aborted` or `reason` is read. Code that blocks the event loop therefore still
+ * detects an expiry, although no timer can fire.
  */
 export function createCheckingController(check: () => void): AbortController {
   const controller = new AbortController();

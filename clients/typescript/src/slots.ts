@@ -1,11 +1,11 @@
 import { ChurnMap } from "./churn-map.js";
 
 export interface SlotUser {
-  /** A slot has been assigned to it. */
+  /** Called when this queued user is assigned a slot. */
   wake(): void;
 }
 
-/** A counting semaphore whose free slots go to the user that has waited longest. */
+/** A counting semaphore with a FIFO queue. */
 export class Slots {
   readonly #limit: () => number;
   readonly #owners = new ChurnMap<SlotUser, true>();
@@ -15,20 +15,20 @@ export class Slots {
     this.#limit = limit;
   }
 
-  /** Returns whether the user has a slot now. Otherwise it is queued. */
+  /** Acquires a slot, or queues the user if none is free. Returns whether the user has a slot. */
   acquire(user: SlotUser): boolean {
     if (this.#queue.size === 0 && this.#owners.size < this.#limit()) this.#owners.set(user, true);
     else if (!this.#owners.get(user)) this.#queue.add(user);
     return this.#owners.get(user) === true;
   }
 
-  /** Like {@link acquire}, but it leaves half of the slots to others, and does not queue. */
+  /** Like {@link acquire}, but never queues, and acquires a slot only while fewer than half are in use. */
   acquireSpare(user: SlotUser): boolean {
     if (this.#owners.size < this.#limit() / 2) this.#owners.set(user, true);
     return this.#owners.get(user) === true;
   }
 
-  /** Frees the user's slot or queue position. With `admitsAll`, all queued users get a slot, beyond the limit. */
+  /** Frees the user's slot or queue position. With `admitsAll`, all queued users get a slot regardless of the limit. */
   release(user: SlotUser, admitsAll = false): void {
     if (!this.#owners.delete(user)) this.#queue.delete(user);
     if (this.#queue.size === 0) return;

@@ -1,7 +1,7 @@
 import { importBuiltin } from "./builtin.js";
 import type { Source } from "./settings.js";
 
-/** Returns a function that reads the current text of a source, or throws a `TypeError`. */
+/** Returns a function that reads the source's current value, and throws a `TypeError` if the file cannot be read. */
 export async function createReader(source: Source): Promise<() => string> {
   if ("text" in source) return () => source.text;
   const { readFileSync } = await importBuiltin("fs");
@@ -17,7 +17,7 @@ export async function createReader(source: Source): Promise<() => string> {
 /** Decodes UTF-8, or UTF-16 in either byte order. The result has no byte order mark, and its lines end with LF. */
 function decode(bytes: Buffer): string {
   const [first, second] = bytes;
-  // UTF-8 text has no zero byte, so the position of one shows the byte order of UTF-16 without a mark.
+  // UTF-8 text contains no zero bytes, so the position of one reveals the byte order of UTF-16 that has no byte order mark.
   const isLittleEndian = (first === 0xff && second === 0xfe) || (first !== 0 && second === 0);
   const isBigEndian = (first === 0xfe && second === 0xff) || (first === 0 && second !== 0);
   if (isBigEndian) bytes.swap16();

@@ -5,7 +5,7 @@ import { IS_NODE, IS_PAGE } from "./runtime.js";
 /** The likely cause of an expiry when no request has failed. */
 const PAUSE_HINT = "this process may have been paused, its event loop blocked, or its machine suspended";
 
-/** Returns the error for locks that are not held, or no longer. `problem` is what was last wrong with a node. */
+/** Returns the error for a hold whose locks were not acquired or are no longer held. `failure` describes the last node failure, if any. */
 export function errorForState(state: State, names: readonly string[], failure: string): Error {
   const locks = names.join(", ");
   switch (state.kind) {
@@ -14,7 +14,7 @@ export function errorForState(state: State, names: readonly string[], failure: s
     case "refused":
       return new DeadlockError(locks, state.cycle);
     case "failed": {
-      // A browser does not tell a page why.
+      // Browsers hide the cause of a network error from the page.
       const hint =
         IS_PAGE && !IS_NODE
           ? "Is this page's origin listed in `http-origins` on the nodes?"

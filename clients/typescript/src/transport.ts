@@ -9,14 +9,14 @@ import type { Settings } from "./settings.js";
 import { createReader } from "./sources.js";
 import { createWebNetwork } from "./web-network.js";
 
-/** Names are looked up before they are needed, and again after this time. */
+/** Host names are resolved ahead of need, and refreshed at this interval. */
 const LOOKUP_AGE_MAX_MS = 60_000;
-/** The pause between two searches for the leader doubles within these bounds. */
+/** Bounds of the exponential backoff between searches for the leader. */
 const [SEARCH_BACKOFF_MIN_MS, SEARCH_BACKOFF_MAX_MS] = [1_000, 30_000];
-/** For this long after a failure, an address is not chosen as the leader: an isolated leader still reports that role. */
+/** An address is not chosen as the leader for this long after a failure, because a partitioned leader still reports that role. */
 const LEADER_COOLDOWN_MS = 3_000;
 
-/** The nodes of one client. It chooses the node for new holds, which is the leader if one can be found. */
+/** Manages a client's connections, and chooses the node for new holds: the leader, if one can be found. */
 export class Transport implements HostListener {
   readonly hosts: readonly Host[];
   /** The index of the host at which new holds start. */
@@ -46,7 +46,7 @@ export class Transport implements HostListener {
     return this.hosts[node]?.addresses[0];
   }
 
-  /** `now` is the time of the client's clock. */
+  /** Sends a request to a node. `now` is a reading of the client's clock. */
   send(node: number, request: Request, now: number): void {
     if (now >= this.#refreshAt) {
       this.#refreshAt = now + LOOKUP_AGE_MAX_MS;
@@ -55,7 +55,7 @@ export class Transport implements HostListener {
     this.hosts[node]?.send(request);
   }
 
-  /** Closes each WebSocket after its last open request. A later request opens a new one. */
+  /** Closes each WebSocket once its pending requests complete. A later request reconnects. */
   disconnect(except?: Address): void {
     for (const { addresses } of this.hosts) for (const address of addresses) if (address !== except) address.retire();
   }
@@ -64,7 +64,7 @@ export class Transport implements HostListener {
     if (host !== this.hosts[this.preferred]) return;
     this.preferred = (this.preferred + 1) % this.hosts.length;
     this.#resetSearch();
-    // The next address may be connected already, and would not report its role again.
+    // The next address may already be connected, in which case it will not report its role again.
     this.#searchTimer ??= setBackgroundTimeout(this.#search, SEARCH_BACKOFF_MIN_MS);
   }
 

@@ -4,11 +4,11 @@ import { Request } from "./request.js";
 import { clearTimeout, monotonic, setTimeout } from "./runtime.js";
 import type { Transport } from "./transport.js";
 
-/** The minimum time between two notices, so that a thousand waiting tasks do not flood the log. */
+/** Minimum interval between reports, so that many waiting tasks do not flood the log. */
 const REPORT_INTERVAL_MS = 10_000;
 const LOOKUP_MS_MAX = 10_000;
 
-/** Explains long waits: who holds the lock, or why no node can be reached. */
+/** Reports the cause of a long wait: the lock's holder, or a node failure. */
 export class WaitReporter {
   readonly #transport: Transport;
   readonly #namespace: string | undefined;
@@ -21,7 +21,7 @@ export class WaitReporter {
     this.#output = output;
   }
 
-  /** Reports this wait. Returns false if it is too early for that. */
+  /** Reports a wait. Returns false if reports are rate-limited or the cause is not yet known. */
   report(renewer: Renewer): boolean {
     if (monotonic() < this.#nextReportAt || !(renewer.isQueued || renewer.failure)) return false;
     this.#nextReportAt = monotonic() + REPORT_INTERVAL_MS;
@@ -36,7 +36,7 @@ export class WaitReporter {
     return `${await this.#describeBlocker(renewer)} (use ifAvailable to skip the wait)`;
   }
 
-  /** Describes the first of the locks that has a holder. */
+  /** Describes the holders of the first requested lock that is held. */
   async #describeBlocker(renewer: Renewer): Promise<string> {
     for (const name of renewer.names) {
       const response = await this.#lookUp(renewer, name);
@@ -47,7 +47,7 @@ export class WaitReporter {
     return "queued";
   }
 
-  /** Resolves with nothing if the request fails, or the wait ends first. */
+  /** Fetches the state of a lock. Resolves to `undefined` if the request fails or the wait ends first. */
   #lookUp(renewer: Renewer, name: string): Promise<RawResponse | undefined> {
     return new Promise((resolve) => {
       const end = (response?: RawResponse) => {

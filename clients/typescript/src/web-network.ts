@@ -5,7 +5,7 @@ import { IS_PAGE } from "./runtime.js";
 const SOCKET_KEEPS_PROCESS_ALIVE = !IS_PAGE && ("Deno" in globalThis || "Bun" in globalThis);
 const POLICY_VIOLATION = 1008;
 
-/** I/O through the globals `fetch` and `WebSocket`. */
+/** Creates a {@link Network} based on the global `fetch` and `WebSocket`. */
 export function createWebNetwork(): Network {
   const encoder = new TextEncoder();
   const commonOptions = { method: "POST", redirect: "error", credentials: "omit", cache: "no-store" } as const;
@@ -41,7 +41,7 @@ function open({ url }: Target, token: string | undefined, listener: SocketListen
     socket.onerror = () => listener.closed("closed", "connection failed");
     socket.onclose = ({ code }) => listener.closed(code === POLICY_VIOLATION ? "unauthorized" : "closed", `connection closed (${code})`);
   } catch {
-    // The runtime has no WebSocket, or forbids this one. Its error may quote the token.
+    // The runtime lacks WebSocket support or blocks this connection. The error is discarded because it may contain the token.
     defer(() => listener.closed("rejected", "cannot open a WebSocket"));
   }
   return {

@@ -1,4 +1,4 @@
-// `releaseInBackground` and `close`.
+// Tests for `releaseInBackground` and `close`.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

@@ -1,4 +1,4 @@
-// Tabs of a real browser, which load the built client from the node.
+// Tests in a real browser, whose tabs load the built client from a fake node.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -1,4 +1,4 @@
-// A real Chromium without a window, driven over a pipe: each message is JSON and ends with a zero.
+// Drives headless Chromium over a DevTools pipe. Each message is NUL-terminated JSON.
 
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -13,7 +13,7 @@ interface Message {
   error?: { message: string };
 }
 
-/** Returns the path of Chromium, if there is one. */
+/** Returns the path of Chromium, or `undefined` if it is not installed. */
 export function findChromium(): string | undefined {
   try {
     return process.env.LEASEHOLD_CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
@@ -34,14 +34,14 @@ export class Browser {
       `--user-data-dir=${this.#profile}`,
       "--disable-dev-shm-usage",
       "--disable-gpu",
-      // It talks to this machine alone.
+      // Disable all network access except to localhost.
       "--no-first-run",
       "--disable-background-networking",
       "--disable-component-update",
       "--disable-sync",
       "--disable-quic",
       "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-      // Without this it does not start as root.
+      // Chromium does not start as root with the sandbox enabled.
       ...(process.getuid?.() === 0 ? ["--no-sandbox"] : []),
     ];
     this.#process = spawn(program, [...flags, "about:blank"], { stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
@@ -69,7 +69,7 @@ export class Browser {
     });
   }
 
-  /** Opens a tab on a page. */
+  /** Opens `url` in a new tab, and waits until the client has loaded. */
   async open(url: string): Promise<Tab> {
     const { targetId } = await this.call<{ targetId: string }>("Target.createTarget", { url });
     const { sessionId } = await this.call<{ sessionId: string }>("Target.attachToTarget", { targetId, flatten: true });
@@ -90,7 +90,7 @@ export class Tab {
     this.#session = session;
   }
 
-  /** Returns what the script comes to, as JSON. */
+  /** Evaluates an expression in the page and returns its value, which must be serializable as JSON. */
   async run<T>(expression: string): Promise<T> {
     const params = { expression, awaitPromise: true, returnByValue: true };
     const evaluation = await this.call<{ result: { value: T }; exceptionDetails?: object }>("Runtime.evaluate", params);

@@ -1,4 +1,4 @@
-// The WebSocket: batches, the fallback to plain requests, and the search for the leader.
+// Tests for the WebSocket connection: batching, the fallback to plain HTTP, and leader discovery.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

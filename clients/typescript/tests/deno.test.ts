@@ -1,4 +1,4 @@
-// The same files in Deno, if it is there.
+// Runs the built client in Deno, if Deno is installed.
 
 import assert from "node:assert/strict";
 import { execFile, execFileSync } from "node:child_process";
@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 
 import { FakeCluster } from "./fake-cluster.js";
 
-/** From the place where the compiled tests are. */
+/** The built client, relative to the compiled tests. */
 const CLIENT_URL = new URL("../../dist/esm/index.js", import.meta.url);
 const SCRIPT = `import { locks } from "${CLIENT_URL}"; await locks.request("orders", (lock) => console.log(lock.token));`;
 

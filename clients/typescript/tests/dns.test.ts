@@ -1,4 +1,4 @@
-// Name servers that fail, and hosts that move.
+// Tests for DNS failures and for hosts whose addresses change.
 
 import assert from "node:assert/strict";
 import dns from "node:dns/promises";

@@ -1,4 +1,5 @@
-// What goes wrong around a client. No test measures a time: it waits for what must come, and looks who holds the lock then.
+// Tests for node failures, pauses and suspends. To avoid flakiness, they wait for a condition and then check the lock's holder instead of
+// measuring elapsed time.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -15,15 +16,15 @@ import { Transport } from "../src/transport.js";
 import { WaitReporter } from "../src/wait-reporter.js";
 import { type Behavior, FakeCluster } from "./fake-cluster.js";
 
-/** The built client, from the place where the compiled tests are. */
+/** The built client, relative to the compiled tests. */
 const CLIENT_URL = new URL("../../dist/esm/index.js", import.meta.url);
-/** Gives its locks back when its input ends. */
+/** Acquires three locks, and releases them when stdin closes. */
 const RELEASE_ON_EOF_SCRIPT = `import { locks } from "${CLIENT_URL}";
 const held = await Promise.all(["orders", "stock", "prices"].map((name) => locks.acquire(name, { ttlMs: 15_000 })));
 for await (const _ of process.stdin);
 await Promise.all(held.map((lock) => lock.release()));`;
 
-/** Keeps a lock, although a test has frozen the time, until its input ends. */
+/** Mocks the timers and clocks, then holds a lock until stdin closes. */
 const FROZEN_TIME_SCRIPT = `import { locks } from "${CLIENT_URL}";
 globalThis.setTimeout = Date.now = performance.now = () => 0;
 const lock = await locks.acquire("orders", { ttlMs: 6_000 });
@@ -31,7 +32,7 @@ for await (const _ of process.stdin);
 lock.check();
 await lock.release();`;
 
-/** Keeps a lock by a clock that the test moves. */
+/** Starts a hold on a clock that `suspend` advances, to simulate a system suspend. */
 async function startRenewer(address: string): Promise<{ renewer: Renewer; suspend: (ms: number) => void }> {
   let suspendedMs = 0;
   const clock = new Clock(() => ({ monotonic: performance.now(), wall: Date.now() + suspendedMs }));
@@ -72,7 +73,7 @@ describe("a held lock survives failover to another node", { concurrency: true },
       const [used, other] = [...cluster.nodes].sort((a, b) => b.requests.length - a.requests.length);
       assert(used && other);
       used.behavior = behavior;
-      // The second renewal there follows an answer to the first.
+      // A second renewal on the other node proves that the first one succeeded.
       await cluster.waitUntil(() => other.requests.length === 2);
       lock.check();
       assert.equal(cluster.holder("orders")?.token, String(lock.token));
@@ -103,7 +104,7 @@ test("a lock is renewed while timers and clocks are mocked", async () => {
     env,
     stdio: ["pipe", "inherit", "inherit"],
   });
-  // The third request follows after a pause.
+  // The third request depends on a timer.
   await cluster.waitUntil(() => (cluster.nodes[0]?.requests.length ?? 0) >= 3);
   program.stdin.end();
   assert.deepEqual(await once(program, "exit"), [0, null]);
@@ -179,7 +180,7 @@ test("a try-lock fails as unreachable sooner than a blocking acquire", () => {
     assert.equal(hold.state.kind, "failed");
     return now;
   });
-  // The first answer is late after 2,500.
+  // Both times include the first request's timeout of 2,500 ms.
   assert.deepEqual(failureTimes, [12_500, 5_000]);
 });
 

@@ -1,4 +1,4 @@
-// A cluster that is none: some HTTP ports that answer as docs/http.md says, from one table of exclusive locks. It can be told to fail.
+// A fake cluster with fault injection. Its nodes implement the API in docs/http.md on one shared table of exclusive locks.
 
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -10,10 +10,10 @@ import { text } from "node:stream/consumers";
 
 import { accept, frame } from "./websocket.js";
 
-/** The built client, from the place where the compiled tests are. */
+/** The built client, relative to the compiled tests. */
 const CLIENT_URL = new URL("../../dist/esm/", import.meta.url);
 
-/** How often waiting requests look for expired holds, at most. */
+/** Minimum interval between the sweeps that waiting requests trigger. */
 const SWEEP_INTERVAL_MS = 10;
 
 interface HoldRequest {
@@ -35,7 +35,7 @@ interface Hold extends HoldRequest {
   expiresAt: number;
 }
 
-/** What a port does with requests. `cuts` closes the connection, as a proxy does that is tired of an idle one. */
+/** How a node handles requests. `disconnects` closes the connection, like a proxy with an idle timeout. */
 export type Behavior = "responds" | "hangs" | "disconnects" | "has no leader" | "serves HTML";
 
 export class FakeCluster {
@@ -60,7 +60,6 @@ export class FakeCluster {
     await Promise.all(this.nodes.map((node) => node.stop()));
   }
 
-  /** Waits until the table is as it should be. */
   async waitUntil(condition: () => boolean): Promise<void> {
     while (!condition()) await this.waitForChange(50);
   }
@@ -69,14 +68,13 @@ export class FakeCluster {
     return [...this.holds.values()].find((hold) => hold.state === "held" && hold.locks.some((lock) => lock.name === name));
   }
 
-  /** Takes a lock away from its holder. */
   forceRelease(name: string, note: string): void {
     const hold = this.holder(name);
     if (hold) Object.assign(hold, { state: "lost", reason: "forced", note });
     this.#sweep();
   }
 
-  /** Releases take effect only once the returned function is called. */
+  /** Delays all releases until the returned function is called. */
   delayReleases(): () => void {
     let resume = () => {};
     this.#releasesResumed = new Promise((resolve) => {
@@ -97,7 +95,7 @@ export class FakeCluster {
       this.holds.delete(request.id);
       return { state: "refused", reason: "held", name: hold.locks[0]?.name, holders: [], waiters: 0 };
     }
-    // It answers early only if there is news.
+    // A long poll returns early only if the state differs from what the client last saw.
     const hasUpdate = hold.state === "lost" || (hold.state === "held" && request.token === undefined);
     const respondAt = hasUpdate ? 0 : Date.now() + Math.min(request.wait_ms ?? 0, hold.ttl_ms / 3);
     const { state } = hold;
@@ -105,13 +103,13 @@ export class FakeCluster {
     return this.#toResponse(hold);
   }
 
-  /** Returns after the next change, or after this time. */
+  /** Resolves after the next state change, or after `waitMs` (at most 50 ms). */
   waitForChange(waitMs: number): Promise<void> {
     return new Promise((resolve) => {
       const wake = () => {
         clearTimeout(timer);
         this.#watchers.delete(wake);
-        // One pass for each waiting request would take quadratic time, and starve the client in the same process.
+        // Sweeping once per waiting request would take quadratic time and starve the client, which runs in the same process.
         if (performance.now() - this.#sweptAt > SWEEP_INTERVAL_MS) this.#sweep();
         resolve();
       };
@@ -142,7 +140,7 @@ export class FakeCluster {
     return { state, ttl_ms, locks: locks.map(({ name }) => ({ name, mode: "exclusive", token })) };
   }
 
-  /** Ends what is over, and grants what is free, in line. */
+  /** Expires holds, then grants free locks in queue order. */
   #sweep(): void {
     const before = JSON.stringify([...this.holds.values()].map(({ state }) => state));
     for (const hold of this.holds.values()) {
@@ -163,7 +161,10 @@ export class FakeCluster {
   }
 }
 
-/** A port that stays in use until the process exits. Clients keep retrying an ended node, and must not reach another one there. */
+/**
+ * Returns a port that stays reserved until the process exits. Clients keep retrying a stopped node, and must not reach another test's node
+ * on the same port.
+ */
 async function reservedPort(): Promise<number> {
   const listener = createListener((accepted) => accepted.unref());
   await once(listener.listen(0, "127.0.0.1"), "listening");
@@ -179,17 +180,16 @@ class FakeNode {
   behavior: Behavior = "responds";
   upgrade: "accepts" | "rejects" | "hangs" | "drops" | "has a wrong hash" = "accepts";
   isLeader = true;
-  /** The access token that it requires. */
+  /** The access token that this node requires, if any. */
   token: string | undefined;
-  /** Plain requests to hold or release. */
+  /** The number of hold and release requests received over plain HTTP. */
   plainRequests = 0;
-  /** The length of each WebSocket message. */
+  /** The size of each WebSocket message received. */
   readonly messageBytes: number[] = [];
   readonly webSockets = new Set<Duplex>();
   #openConnections = 0;
-  /** How many were open at once. */
   peakConnections = 0;
-  /** Bodies of the requests that came here. */
+  /** The bodies of all hold and release requests received. */
   readonly requests: HoldRequest[] = [];
 
   private constructor(server: Server) {
@@ -215,7 +215,7 @@ class FakeNode {
     return `127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
   }
 
-  /** It is gone, with all its connections. */
+  /** Stops the node and closes all its connections. */
   async stop(): Promise<void> {
     if (!this.#server.listening) return;
     this.#server.close();
@@ -224,7 +224,7 @@ class FakeNode {
     await once(this.#server, "close");
   }
 
-  /** Requires another token, and closes the WebSockets. */
+  /** Replaces the required token, and closes all WebSockets with code 1008. */
   revoke(token: string): void {
     this.token = token;
     for (const socket of this.webSockets) socket.end(frame(0x88, Buffer.from([0x03, 0xf0])));
@@ -292,7 +292,7 @@ class FakeNode {
   }
 }
 
-/** Shows a page that has the built client as its global `locks`. */
+/** Serves the built client, and a page that exposes it as the global `locks`. */
 function servePage(path: string, response: ServerResponse): void {
   const page = `<!doctype html><title>locks</title><link rel="icon" href="data:,"><script type="module">
     import { Locks } from "/index.js";

@@ -154,7 +154,7 @@ test("a timeout without any response is reported as unreachable", async () => {
     stop.abort(new DOMException("too slow", "TimeoutError"));
     return waiting;
   };
-  // The second request follows the answer to the first.
+  // The second request proves that the client received the response to the first.
   await assert.rejects(timeOut(node.requests.length + 2), { name: "TimeoutError" });
   node.behavior = "hangs";
   await assert.rejects(timeOut(node.requests.length + 1), { name: "ClusterError", reason: "unreachable" });
@@ -212,7 +212,7 @@ test("invalid arguments are rejected with descriptive errors", async () => {
   await using cluster = await FakeCluster.start(1);
   const locks = new Locks({ nodes: cluster.addresses });
   await assert.rejects(locks.acquire("orders", { ttlMs: Number.NaN }), /ttlMs: NaN/);
-  // @ts-expect-error: JavaScript lets one forget it.
+  // @ts-expect-error: JavaScript callers can omit the callback.
   await assert.rejects(locks.request("orders", {}), /missing the callback/);
   // @ts-expect-error
   await assert.rejects(locks.acquire(undefined), /undefined is not a valid lock name/);

@@ -1,4 +1,4 @@
-// Installs the package as it would be published, far from the sources, and uses it in every way in which modules are loaded.
+// Installs the package tarball outside the source tree, and loads it with each supported module system.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-/** From the place where the compiled tests are. */
+/** The package root, relative to the compiled tests. */
 const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
 const NPM_FLAGS = ["--ignore-scripts", "--no-audit", "--no-fund", "--offline"];
 const USAGE_SOURCE = `import { type Lock, Locks, locks } from "leasehold";
@@ -18,7 +18,7 @@ export const tried: Promise<Lock | null> = locks.acquire("orders", { ifAvailable
 export const done: Promise<number> = locks.request("orders", async (lock) => Number(lock.token));
 `;
 
-/** The compiler says on standard output what is wrong. */
+/** Runs a program. Errors include its stdout, where `tsc` writes diagnostics. */
 const run = (program: string, args: string[], cwd: string) =>
   promisify(execFile)(program, args, { cwd }).catch((error: Error & { stdout: string }) => {
     throw new Error(`${error.message}${error.stdout}`);
@@ -45,7 +45,7 @@ test("the built package works for ES modules, CommonJS and TypeScript", async ()
 
     writeFileSync(join(directory, "module.mts"), USAGE_SOURCE);
     writeFileSync(join(directory, "common.cts"), USAGE_SOURCE);
-    // Types of a browser, without those of Node.js.
+    // Use the browser's types without those of Node.js.
     const options = ["--noEmit", "--strict", "--target", "ES2022", "--lib", "ES2022,DOM", "--types", ""];
     const check = (...more: string[]) =>
       run(process.execPath, [`${PACKAGE}node_modules/typescript/bin/tsc`, ...options, ...more], directory);

@@ -1,4 +1,4 @@
-// Compiles every example of README.md and runs it, as a user of the package would.
+// Compiles and runs every example in README.md.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -12,7 +12,7 @@ import { promisify } from "node:util";
 
 import { FakeCluster } from "./fake-cluster.js";
 
-/** From the place where the compiled tests are. */
+/** The package root, relative to the compiled tests. */
 const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
 const OPTIONS = ["--module", "NodeNext", "--target", "ES2022", "--lib", "ES2022,ESNext.Disposable", "--types", "node", "--strict"];
 

@@ -1,4 +1,4 @@
-// The program without this package that the documentation shows.
+// Tests the documentation's minimal example, which uses the HTTP API without this package.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";

@@ -1,4 +1,4 @@
-// TLS with a private CA, and the files that contain the CA and the access token.
+// Tests for TLS with a private CA, and for reading the CA and the access token from files.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

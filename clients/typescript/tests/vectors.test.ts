@@ -1,4 +1,4 @@
-// Plays the scripts that all clients share. Their README.md says what the steps mean.
+// Runs the test vectors that all clients share. tests/vectors/README.md defines the steps.
 
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
@@ -17,16 +17,16 @@ interface Steps {
   is: { state: string; left_ms?: number; token?: string; reason?: string };
 }
 
-/** The folder from the place where the compiled tests are. */
+/** The vectors directory, relative to the compiled tests. */
 const VECTORS = new URL("../../../../tests/vectors/", import.meta.url);
 
 class VectorRunner {
   readonly #reading = { monotonic: 1_000_000, wall: 1_000_000 };
   readonly #clock = new Clock(() => ({ ...this.#reading }));
   #hold = new Hold({ fields: { id: "" }, ttlMs: 1, shouldWait: true }, 1, 0);
-  /** The end of the wait, for which this client has no option, but a signal. */
+  /** The wait deadline, which the public API expresses as an abort signal. */
   #deadline = Number.POSITIVE_INFINITY;
-  /** What no step `sends` has named yet. */
+  /** Requests that no `sends` step has matched yet. */
   unmatched: Attempt[] = [];
   readonly #history: Attempt[] = [];
   #unanswered: Attempt[] = [];

@@ -1,4 +1,4 @@
-// What the client reports during a long wait, and how long it keeps a lock.
+// Tests for `onWait` and `atLeastMs`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -8,7 +8,7 @@ import { FakeCluster } from "./fake-cluster.js";
 
 const HOUR_MS = 3_600_000;
 
-/** Starts a wait. Resolves with its notice. */
+/** Starts an acquire, and resolves with the first message passed to `onWait`. */
 function firstWaitMessage(cluster: FakeCluster, signal: AbortSignal): Promise<string> {
   return new Promise((onWait, reject) => {
     new Locks({ nodes: cluster.addresses, onWait }).acquire("orders", { signal }).catch(reject);

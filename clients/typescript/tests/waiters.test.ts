@@ -1,4 +1,4 @@
-// Many waiting tasks, and limits on a wait.
+// Tests for large numbers of waiters, wait timeouts and interrupted waits.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
