@@ -11,14 +11,14 @@ from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
-class Cluster:
+class FakeCluster:
     """What the nodes know together: exclusive locks, in one queue each."""
 
     def __init__(self):
         self.changed = threading.Condition()
         self.token = 1000
         self.holds = {}  # by id, in the order in which they came
-        self.asked = []  # (node, path, body) of every request
+        self.requests = []  # (node, path, body) of every request
 
     def holder(self, name):
         now = time.monotonic()
@@ -27,10 +27,10 @@ class Cluster:
                 return hold
         return None
 
-    def hold(self, body):
+    def handle_hold(self, body):
         """Answers a request, as soon as there is something to tell."""
         names = [lock if isinstance(lock, str) else lock["name"] for lock in body.get("locks") or [body["lock"]]]
-        ttl, answer_by = body["ttl_ms"] / 1000, time.monotonic() + min(body.get("wait_ms", 0), body["ttl_ms"] / 3) / 1000
+        ttl, respond_by = body["ttl_ms"] / 1000, time.monotonic() + min(body.get("wait_ms", 0), body["ttl_ms"] / 3) / 1000
         hold = self.holds.setdefault(body["id"], new_hold(names, body))
         hold["until"] = time.monotonic() + ttl
         while True:
@@ -44,10 +44,10 @@ class Cluster:
                 del self.holds[body["id"]]
                 holders = [{"owner": holder["owner"]} for holder in map(self.holder, names) if holder]
                 return {"state": "refused", "reason": "held", "name": names[0], "holders": holders, "waiters": 0}
-            if is_new and (cycle := self.cycle(hold)):
+            if is_new and (cycle := self.find_cycle(hold)):
                 del self.holds[body["id"]]
                 return {"state": "refused", "reason": "deadlock", "cycle": cycle}
-            if hold["reason"] or not self.changed.wait(answer_by - time.monotonic()):
+            if hold["reason"] or not self.changed.wait(respond_by - time.monotonic()):
                 break
         if hold["reason"]:
             return {"state": "lost", "reason": hold["reason"], "note": hold.get("note", "")}
@@ -56,7 +56,7 @@ class Cluster:
             return {"state": "held", "ttl_ms": round(ttl * 998), "locks": locks}
         return {"state": "waiting", "ttl_ms": round(ttl * 998), "ahead": 1}
 
-    def cycle(self, hold):
+    def find_cycle(self, hold):
         """From a hold that would wait, over those that its actor would wait for, back to that actor."""
         cycle, waiting = [], hold
         while waiting and waiting["actor"]:
@@ -72,30 +72,30 @@ class Cluster:
             )
         return []
 
-    def is_first(self, mine, names):
+    def is_first(self, hold_id, names):
         waiting = [id for id, hold in self.holds.items() if not hold["token"] and not hold["reason"] and set(hold["names"]) & set(names)]
-        return waiting[0] == mine
+        return waiting[0] == hold_id
 
-    def end(self, id, reason, note=""):
+    def end_hold(self, id, reason, note=""):
         hold = self.holds.setdefault(id, new_hold([], {}))
         if hold["reason"] is None:
             hold.update(reason=reason, note=note)
             self.changed.notify_all()
         return hold["reason"]
 
-    def force(self, name, note):
+    def force_release(self, name, note):
         """An operator takes a lock from its holder."""
         with self.changed:
-            self.end(next(id for id, hold in self.holds.items() if hold is self.holder(name)), "forced", note)
+            self.end_hold(next(id for id, hold in self.holds.items() if hold is self.holder(name)), "forced", note)
 
-    def until(self, condition):
+    def wait_until(self, condition):
         """Waits until something is true of the cluster. A test that waits in vain has failed."""
         with self.changed:
             if not self.changed.wait_for(condition, 30):
-                raise AssertionError(f"it never came; the nodes were asked {self.asked}")
+                raise AssertionError(f"it never came; the nodes were asked {self.requests}")
 
-    def sends(self, path="/v1/hold"):
-        return [body for _, asked, body in self.asked if asked == path]
+    def request_bodies(self, path="/v1/hold"):
+        return [body for _, request_path, body in self.requests if request_path == path]
 
 
 def new_hold(names, body):
@@ -112,13 +112,13 @@ def reserved_port() -> int:
     return reservation.getsockname()[1]
 
 
-class Node:
+class FakeNode:
     """One node on a port of its own. `mood` is `well`, `hangs`, `cuts`, `keeps` (it takes nothing back) or an answer in place of every other: (status, text)."""
 
-    def __init__(self, cluster, tls=None, upgrades=True):
-        self.cluster, self.mood = cluster, "well"
-        self.upgrades = upgrades  # False stands for an older node, without the WebSocket.
-        self.messages = []  # The size of each WebSocket message.
+    def __init__(self, cluster, tls=None, supports_websocket=True):
+        self.cluster, self.mode = cluster, "healthy"
+        self.supports_websocket = supports_websocket  # False stands for an older node, without the WebSocket.
+        self.message_sizes = []  # The size of each WebSocket message.
         self.token = None  # if there is one, it refuses all others
         self.server = Server(("127.0.0.1", reserved_port()), Handler)
         self.server.node = self
@@ -130,7 +130,7 @@ class Node:
 
     def stop(self):
         """Like a node that is killed: the port is closed, and so are all connections."""
-        self.mood = "cuts"
+        self.mode = "disconnect"
         self.server.shutdown()
         self.server.server_close()
         for connection in self.server.connections:
@@ -167,11 +167,11 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         response = self.handle_call(self.path, json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
         if response:
-            self.answer(*response)
+            self.respond(*response)
 
     def do_GET(self):
-        if not self.server.node.upgrades:
-            return self.answer(404, "")
+        if not self.server.node.supports_websocket:
+            return self.respond(404, "")
         accept = hashlib.sha1(self.headers["Sec-WebSocket-Key"].encode() + b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11").digest()
         self.send_response(101)
         self.send_header("Sec-WebSocket-Accept", base64.b64encode(accept).decode())
@@ -183,8 +183,8 @@ class Handler(BaseHTTPRequestHandler):
             if size >= 126:
                 size = int.from_bytes(self.rfile.read(2 if size == 126 else 8), "big")
             mask = self.rfile.read(4)
-            self.server.node.messages.append(size)
-            for request in json.loads(bytes(byte ^ mask[at % 4] for at, byte in enumerate(self.rfile.read(size)))):
+            self.server.node.message_sizes.append(size)
+            for request in json.loads(bytes(byte ^ mask[index % 4] for index, byte in enumerate(self.rfile.read(size)))):
                 threading.Thread(target=self.handle_request, args=(request,), daemon=True).start()
 
     def handle_request(self, request):
@@ -206,26 +206,26 @@ class Handler(BaseHTTPRequestHandler):
             if path == "/v1/lock":
                 holder = cluster.holder(body["name"])
                 return 200, json.dumps({"holders": [{"owner": holder["owner"]}] if holder else []})
-            cluster.asked.append((node.port, path, body))
+            cluster.requests.append((node.port, path, body))
             cluster.changed.notify_all()
             if node.token and self.headers["Authorization"] != f"Bearer {node.token}":
                 return 401, '{"reason": "TOKEN_UNKNOWN", "message": "the token is unknown"}'
-            if isinstance(node.mood, tuple):
-                return node.mood
-            if node.mood == "hangs":
-                cluster.changed.wait_for(lambda: node.mood != "hangs")
-            if node.mood == "cuts":
+            if isinstance(node.mode, tuple):
+                return node.mode
+            if node.mode == "hang":
+                cluster.changed.wait_for(lambda: node.mode != "hang")
+            if node.mode == "disconnect":
                 with suppress(OSError):
                     self.connection.shutdown(socket.SHUT_RDWR)
                 return None
-            if node.mood == "keeps" and path == "/v1/release":
+            if node.mode == "fail_releases" and path == "/v1/release":
                 return 503, '{"reason": "NO_LEADER", "message": "no majority"}'
             if path == "/v1/release":
-                reason = cluster.end(body["id"], "released")
+                reason = cluster.end_hold(body["id"], "released")
                 return 200, json.dumps({"released": True} if reason == "released" else {"released": False, "reason": reason})
-            return 200, json.dumps(cluster.hold(body))
+            return 200, json.dumps(cluster.handle_hold(body))
 
-    def answer(self, status, text):
+    def respond(self, status, text):
         self.send_response(status)
         self.send_header("Content-Length", str(len(text)))
         self.end_headers()

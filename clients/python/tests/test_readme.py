@@ -7,14 +7,14 @@ import sys
 import unittest
 from pathlib import Path
 
-from fake import Cluster, Node
+from fake import FakeCluster, FakeNode
 
 README = Path(__file__).resolve().parents[1] / "README.md"
 
 
-class Readme(unittest.TestCase):
+class ReadmeTest(unittest.TestCase):
     def test_every_example_runs(self):
-        node = Node(Cluster())
+        node = FakeNode(FakeCluster())
         self.addCleanup(node.stop)
         examples = re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8"), re.S)
         self.assertGreater(len(examples), 3)
@@ -26,9 +26,9 @@ class Readme(unittest.TestCase):
         ]
         for example, program in zip(examples, programs):
             with self.subTest(example):
-                said, _ = program.communicate(timeout=60)
+                output, _ = program.communicate(timeout=60)
                 self.assertEqual(program.returncode, 0)
-                self.assertTrue(said)
+                self.assertTrue(output)
 
 
 if __name__ == "__main__":

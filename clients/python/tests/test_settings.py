@@ -7,32 +7,33 @@ from datetime import timedelta
 from pathlib import Path
 from unittest import mock
 
-from fake import Cluster, Node
+from fake import FakeCluster, FakeNode
 from leasehold_client import Locks, Refused, permits, shared
-from leasehold_client._settings import nodes_of, token_of
+from leasehold_client._settings import load_nodes, load_token
 from leasehold_client._text import decode
 
 
-def read(given, token=""):
-    return [str(node) for node in nodes_of(given, "", token)]
+def parse_addresses(value, token=""):
+    return [str(node) for node in load_nodes(value, "", token)]
 
 
-class Settings(unittest.TestCase):
-    def test_addresses_are_read_as_people_write_them(self):
-        self.assertEqual(read("a:1, http://b:2/ ,https://c"), ["http://a:1", "http://b:2", "https://c:443"])
-        self.assertEqual(read(["[::1]:7402", "https://[fe80::1]:1"]), ["http://[::1]:7402", "https://[fe80::1]:1"])
+class SettingsTest(unittest.TestCase):
+    def test_common_address_formats_are_parsed(self):
+        self.assertEqual(parse_addresses("a:1, http://b:2/ ,https://c"), ["http://a:1", "http://b:2", "https://c:443"])
+        self.assertEqual(parse_addresses(["[::1]:7402", "https://[fe80::1]:1"]), ["http://[::1]:7402", "https://[fe80::1]:1"])
         self.assertEqual(
-            read("'a_1.';;\"HTTP://B/x/y//\"\n[::1] http://c:"), ["http://a_1.:7402", "http://b:80/x/y", "http://[::1]:7402", "http://c:80"]
+            parse_addresses("'a_1.';;\"HTTP://B/x/y//\"\n[::1] http://c:"),
+            ["http://a_1.:7402", "http://b:80/x/y", "http://[::1]:7402", "http://c:80"],
         )
 
-    def test_the_environment_says_what_is_left_out(self):
+    def test_omitted_nodes_come_from_the_environment(self):
         with mock.patch.dict(os.environ, LEASEHOLD_HTTP=" 'a:1,b:2' "):
-            self.assertEqual(read(None), ["http://a:1", "http://b:2"])
+            self.assertEqual(parse_addresses(None), ["http://a:1", "http://b:2"])
         with mock.patch.dict(os.environ, LEASEHOLD_HTTP=""):
-            self.assertEqual(read(None), ["http://127.0.0.1:7402"])
+            self.assertEqual(parse_addresses(None), ["http://127.0.0.1:7402"])
 
-    def test_bad_addresses_are_refused_with_the_way_out(self):
-        for given, words in [
+    def test_invalid_addresses_are_rejected_with_a_hint(self):
+        for value, pattern in [
             ("a:1,b:65536", "entry 2.*1 to 65535"),
             ("a:0", "1 to 65535"),
             ("::1", "needs brackets"),
@@ -43,34 +44,34 @@ class Settings(unittest.TestCase):
             ("a:1\r\nX: y", "must be a number"),
             ([], "set LEASEHOLD_HTTP"),
         ]:
-            with self.subTest(given), self.assertRaisesRegex(ValueError, words):
-                read(given)
+            with self.subTest(value), self.assertRaisesRegex(ValueError, pattern):
+                parse_addresses(value)
 
-    def test_an_address_that_is_no_text_is_refused(self):
-        for given in 7402, [7402]:
-            self.assertRaisesRegex(TypeError, "expected a string such as '10.0.0.1:7402'", Locks, given)
+    def test_non_string_address_is_rejected(self):
+        for value in 7402, [7402]:
+            self.assertRaisesRegex(TypeError, "expected a string such as '10.0.0.1:7402'", Locks, value)
 
-    def test_a_password_in_an_address_is_not_shown(self):
-        for given in "https://user:hunter2@a:1", "user:hunter2,x@a", "user:hunter2/@a", "user:hunter2://@a":
-            with self.subTest(given):
+    def test_address_errors_do_not_leak_passwords(self):
+        for value in "https://user:hunter2@a:1", "user:hunter2,x@a", "user:hunter2/@a", "user:hunter2://@a":
+            with self.subTest(value):
                 with self.assertRaises(ValueError) as caught:
-                    read(given)
+                    parse_addresses(value)
                 self.assertNotIn("hunter2", str(caught.exception))
 
     def test_files_saved_on_windows_are_decoded(self):
         for encoding in "utf-8", "utf-16-le", "utf-16-be":
-            for mark in "", "\ufeff":
-                self.assertEqual(decode(f"{mark}a\r\nb\r".encode(encoding)), "a\nb\n")
+            for bom in "", "\ufeff":
+                self.assertEqual(decode(f"{bom}a\r\nb\r".encode(encoding)), "a\nb\n")
         self.assertRaisesRegex(ValueError, "not UTF-8 or UTF-16", decode, b"a\xff")
 
-    def test_a_ca_file_without_a_certificate_does_not_trust_the_system(self):
+    def test_ca_file_without_a_certificate_is_rejected(self):
         with tempfile.TemporaryDirectory() as directory:
             for text in "", "\r\n", "\u00e4":
                 Path(directory, "ca").write_text(text, encoding="utf-16")
                 self.assertRaisesRegex(ValueError, "cannot load a CA certificate", Locks, "a", tls_ca=f"{directory}/ca")
 
-    def test_a_client_recovers_from_a_bad_token_file_at_first_use(self):
-        node = Node(Cluster())
+    def test_client_recovers_from_a_bad_token_file_at_first_use(self):
+        node = FakeNode(FakeCluster())
         self.addCleanup(node.stop)
         node.token = "lht_a"
         with tempfile.TemporaryDirectory() as directory, mock.patch.dict(os.environ, LEASEHOLD_TOKEN_FILE=f"{directory}/a"):
@@ -84,29 +85,29 @@ class Settings(unittest.TestCase):
             with lock:
                 pass
 
-    def test_a_token_never_goes_over_the_network_in_the_clear(self):
-        self.assertEqual(len(read("127.0.0.1:1,localhost:1,[::1]:1,https://a:1", token="secret")), 4)
+    def test_token_is_never_sent_unencrypted_to_a_remote_host(self):
+        self.assertEqual(len(parse_addresses("127.0.0.1:1,localhost:1,[::1]:1,https://a:1", token="secret")), 4)
         with self.assertRaisesRegex(ValueError, "send the token to http://10.0.0.1:7402 unencrypted") as caught:
-            read("127.0.0.1:1,10.0.0.1:7402", token="secret")
+            parse_addresses("127.0.0.1:1,10.0.0.1:7402", token="secret")
         self.assertNotIn("secret ", str(caught.exception).replace("leasehold secret", ""))
-        self.assertRaisesRegex(ValueError, "contains spaces, line breaks", read, "127.0.0.1:1", token="a\nb")
+        self.assertRaisesRegex(ValueError, "contains spaces, line breaks", parse_addresses, "127.0.0.1:1", token="a\nb")
 
-    def test_a_token_may_stand_in_a_file(self):
+    def test_token_is_read_from_the_token_file(self):
         with (
-            tempfile.TemporaryDirectory() as folder,
-            mock.patch.dict(os.environ, LEASEHOLD_TOKEN="lht_a", LEASEHOLD_TOKEN_FILE=f"{folder}/a"),
+            tempfile.TemporaryDirectory() as directory,
+            mock.patch.dict(os.environ, LEASEHOLD_TOKEN="lht_a", LEASEHOLD_TOKEN_FILE=f"{directory}/a"),
         ):
-            self.assertRaisesRegex(ValueError, "cannot read LEASEHOLD_TOKEN_FILE", token_of, None)
-            Path(folder, "a").write_text("of-file\n", encoding="utf-8")
-            self.assertEqual([token_of(None), token_of("given"), token_of("")], ["of-file", "given", ""])
+            self.assertRaisesRegex(ValueError, "cannot read LEASEHOLD_TOKEN_FILE", load_token, None)
+            Path(directory, "a").write_text("of-file\n", encoding="utf-8")
+            self.assertEqual([load_token(None), load_token("given"), load_token("")], ["of-file", "given", ""])
 
-    def test_a_token_may_stand_in_a_variable_where_leasehold_lock_puts_another_one(self):
+    def test_token_variable_is_ignored_if_it_holds_a_fencing_token(self):
         for text, token in [("lht_abc", "lht_abc"), (" 'lht_abc' ", "lht_abc"), ("1871234567890123456", "")]:
             with self.subTest(text), mock.patch.dict(os.environ, LEASEHOLD_TOKEN=text, LEASEHOLD_TOKEN_FILE=""):
-                self.assertEqual(token_of(None), token)
+                self.assertEqual(load_token(None), token)
 
-    def test_variables_may_be_set_after_the_locks_are_made(self):
-        node = Node(Cluster())
+    def test_variables_set_after_client_creation_are_used(self):
+        node = FakeNode(FakeCluster())
         self.addCleanup(node.stop)
         with mock.patch.dict(os.environ, clear=True):
             locks = Locks()
@@ -115,32 +116,32 @@ class Settings(unittest.TestCase):
             with locks.lock("orders", timeout=5):
                 pass
 
-    def test_a_lock_is_kept_when_its_token_is_replaced(self):
-        node = Node(Cluster())
+    def test_lock_survives_token_rotation(self):
+        node = FakeNode(FakeCluster())
         self.addCleanup(node.stop)
-        with tempfile.TemporaryDirectory() as folder, mock.patch.dict(os.environ, LEASEHOLD_TOKEN_FILE=f"{folder}/a"):
-            Path(folder, "a").write_text("lht_old", encoding="utf-8")
+        with tempfile.TemporaryDirectory() as directory, mock.patch.dict(os.environ, LEASEHOLD_TOKEN_FILE=f"{directory}/a"):
+            Path(directory, "a").write_text("lht_old", encoding="utf-8")
             node.token = "lht_old"
             with Locks(node.address).lock("orders", ttl=3):
-                Path(folder, "a").write_text("lht_new", encoding="utf-8")
+                Path(directory, "a").write_text("lht_new", encoding="utf-8")
                 node.token = "lht_new"
             self.assertIsNone(node.cluster.holder("orders"))
             node.token = "lht_newer"
             self.assertRaisesRegex(Refused, "the token is unknown", Locks(node.address).lock("orders").acquire)
 
-    def test_a_number_is_a_name_and_other_things_are_not(self):
+    def test_lock_name_must_be_a_string_or_an_integer(self):
         lock = Locks().lock(42, shared(7), permits("mail", limit=5))
         self.assertEqual(str(lock), "42, 7, mail")
         for name in None, True, 1.5, b"a", ["a", "b"], {"mode": "shared"}:
             with self.subTest(name), self.assertRaisesRegex(TypeError, "is not a valid lock name"):
                 Locks().lock(name)
 
-    def test_times_that_make_no_sense_are_refused(self):
+    def test_invalid_durations_and_missing_names_are_rejected(self):
         self.assertRaisesRegex(ValueError, "0.1 to 86400 seconds", Locks, ttl=0)
         self.assertRaisesRegex(ValueError, "seconds", Locks().lock, "orders", timeout=-1)
-        for named in {"timeout": "5"}, {"ttl": timedelta(seconds=5)}, {"lock_delay": "1"}:
-            with self.subTest(named), self.assertRaisesRegex(TypeError, "expected a number of seconds"):
-                Locks().lock("orders", **named)
+        for kwargs in {"timeout": "5"}, {"ttl": timedelta(seconds=5)}, {"lock_delay": "1"}:
+            with self.subTest(kwargs), self.assertRaisesRegex(TypeError, "expected a number of seconds"):
+                Locks().lock("orders", **kwargs)
         self.assertRaisesRegex(ValueError, "missing lock name", Locks().lock)
 
 

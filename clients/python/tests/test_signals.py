@@ -8,31 +8,31 @@ from pathlib import Path
 from unittest import mock
 
 import leasehold_client
-from fake import Cluster, Node
+from fake import FakeCluster, FakeNode
 from leasehold_client import LeaseholdError, Locks
 from leasehold_client._engine import engine
 
-CLIENT = str(Path(leasehold_client.__file__).parent)
+CLIENT_DIR = str(Path(leasehold_client.__file__).parent)
 
 
-class TimeLimit(Exception):
+class TimeLimitExceeded(Exception):
     """Task queues raise such an error from a signal handler."""
 
 
-class Handlers(unittest.TestCase):
+class SignalHandlerTest(unittest.TestCase):
     def setUp(self):
-        self.cluster = Cluster()
-        node = Node(self.cluster)
+        self.cluster = FakeCluster()
+        node = FakeNode(self.cluster)
         self.addCleanup(node.stop)
         self.locks = Locks(node.address)
 
-    def interrupt(self, work, handler):
+    def interrupt_at_every_line(self, work, handler):
         """Runs `work` again and again, with `handler` before its first line of the client, then before the second one, and so on."""
         for number in itertools.count(1):
             lines = itertools.count(1)
 
             def trace(frame, event, _argument, number=number, lines=lines):
-                if not frame.f_code.co_filename.startswith(CLIENT) or frame.f_code.co_name == "__del__":
+                if not frame.f_code.co_filename.startswith(CLIENT_DIR) or frame.f_code.co_name == "__del__":
                     return None  # Python prints the errors of the latter, and goes on.
                 if event == "line" and next(lines) == number:
                     handler()
@@ -42,7 +42,7 @@ class Handlers(unittest.TestCase):
                 sys.settrace(trace)
                 try:
                     work()
-                except (LeaseholdError, TimeLimit):
+                except (LeaseholdError, TimeLimitExceeded):
                     pass  # What the handler did may be told as a loss.
                 finally:
                     sys.settrace(None)
@@ -55,7 +55,7 @@ class Handlers(unittest.TestCase):
                 self.assertGreater(number, 50)
                 return
 
-    def test_a_handler_may_give_the_lock_back(self):
+    def test_handler_can_release_the_lock(self):
         lock = None
 
         def work():
@@ -64,10 +64,10 @@ class Handlers(unittest.TestCase):
             with lock:
                 lock.check()
 
-        self.interrupt(work, lambda: lock and lock.release())
-        self.cluster.until(lambda: not self.cluster.holder("orders"))
+        self.interrupt_at_every_line(work, lambda: lock and lock.release())
+        self.cluster.wait_until(lambda: not self.cluster.holder("orders"))
 
-    def test_a_handler_may_take_another_lock(self):
+    def test_handler_can_acquire_another_lock(self):
         def work():
             with self.locks.lock("orders") as lock:
                 lock.check()
@@ -76,9 +76,9 @@ class Handlers(unittest.TestCase):
             with self.locks.lock("clean-up"):
                 pass
 
-        self.interrupt(work, handler)
+        self.interrupt_at_every_line(work, handler)
 
-    def test_a_handler_may_take_a_lock_while_the_first_one_of_the_process_is_taken(self):
+    def test_handler_can_acquire_a_lock_during_engine_startup(self):
         def work():
             with mock.patch.dict("leasehold_client._engine._engines", clear=True):
                 try:
@@ -86,24 +86,24 @@ class Handlers(unittest.TestCase):
                         pass
                 finally:
                     sys.settrace(None)
-                    engine().end()
+                    engine().shutdown()
 
         def handler():
             with self.locks.lock("clean-up"):
                 pass
 
-        self.interrupt(work, handler)
+        self.interrupt_at_every_line(work, handler)
 
-    def test_an_error_of_a_handler_leaves_no_lock_behind(self):
+    def test_exception_from_a_handler_does_not_leak_the_lock(self):
         def work():
             with self.locks.lock("orders") as lock:  # It would wait for what the last round has left behind.
                 lock.check()
 
         def handler():
-            raise TimeLimit
+            raise TimeLimitExceeded
 
-        self.interrupt(work, handler)
-        self.cluster.until(lambda: not self.cluster.holder("orders"))
+        self.interrupt_at_every_line(work, handler)
+        self.cluster.wait_until(lambda: not self.cluster.holder("orders"))
 
 
 if __name__ == "__main__":

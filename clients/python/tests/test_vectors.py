@@ -4,83 +4,87 @@ import json
 import unittest
 from pathlib import Path
 
-from leasehold_client._clock import Clock
-from leasehold_client._core import Core
+from leasehold_client._clock import SuspendAwareClock
+from leasehold_client._state_machine import StateMachine
 
-VECTORS = Path(__file__).resolve().parents[3] / "tests" / "vectors"
+VECTORS_DIR = Path(__file__).resolve().parents[3] / "tests" / "vectors"
 
 
-class Player:
+class VectorRunner:
     def __init__(self):
         self.monotonic = self.wall = 1_000_000.0
-        self.clock = Clock(lambda: (self.monotonic, self.wall))
-        self.core = None
-        self.sent = []  # what no `sends` has named yet
-        self.asked = []
+        self.clock = SuspendAwareClock(lambda: (self.monotonic, self.wall))
+        self.machine = None
+        self.unchecked = []  # what no `sends` has named yet
+        self.requests = []
         self.unanswered = []
 
-    def play(self, step):
-        ((what, how),) = step.items()
-        if what == "sends":
-            return self.sends(how)
-        if what == "is":
-            return self.compare(how)
-        assert not self.sent, f"it also sends {self.sent}"
-        getattr(self, {"clock": "advance"}.get(what, what))(how)
-        while request := self.core.next(self.clock.now()):
-            self.sent.append(request)
+    def run_step(self, step):
+        ((kind, args),) = step.items()
+        if kind == "sends":
+            return self.expect_request(args)
+        if kind == "is":
+            return self.expect_state(args)
+        assert not self.unchecked, f"it also sends {self.unchecked}"
+        getattr(self, {"clock": "advance_clock", "answers": "respond", "linger": "set_long_poll"}.get(kind, kind))(args)
+        while request := self.machine.next_request(self.clock.now()):
+            self.unchecked.append(request)
 
-    def start(self, how):
-        ask = {"id": "0123456789abcdef0123456789abcdef", "locks": how["locks"]}
-        self.core = Core(ask, nodes=how["nodes"], ttl=how["ttl_ms"], wait=how["wait"], timeout=how["timeout_ms"], now=self.clock.now())
+    def start(self, args):
+        fields = {"id": "0123456789abcdef0123456789abcdef", "locks": args["locks"]}
+        self.machine = StateMachine(
+            fields, nodes=args["nodes"], ttl=args["ttl_ms"], wait=args["wait"], timeout=args["timeout_ms"], now=self.clock.now()
+        )
 
-    def sends(self, how):
-        assert self.sent, "it sends nothing"
-        request = self.sent.pop(0)
-        self.asked.append(request)
+    def expect_request(self, args):
+        assert self.unchecked, "it sends nothing"
+        request = self.unchecked.pop(0)
+        self.requests.append(request)
         self.unanswered.append(request)
-        said = {"node": request.node, "path": request.path, "body": {field: request.body.get(field) for field in how["body"]}}
-        assert said == how, f"it sends {request}"
+        actual = {"node": request.node, "path": request.path, "body": {field: request.body.get(field) for field in args["body"]}}
+        assert actual == args, f"it sends {request}"
 
-    def answers(self, how):
-        asked = [request for request in self.asked if request.body.get("send") == how["send"]] if "send" in how else self.unanswered
-        request = asked[-1]
+    def respond(self, args):
+        candidates = (
+            [request for request in self.requests if request.body.get("send") == args["send"]] if "send" in args else self.unanswered
+        )
+        request = candidates[-1]
         self.unanswered = [other for other in self.unanswered if other is not request]
-        if "failed" in how:
-            self.core.failed(request.number, how["failed"], self.clock.now())
+        if "failed" in args:
+            self.machine.on_failure(request.number, args["failed"], self.clock.now())
         else:
-            self.core.answered(request.number, how["status"], how["body"], self.clock.now())
+            self.machine.on_response(request.number, args["status"], args["body"], self.clock.now())
 
-    def advance(self, how):
-        self.monotonic += how["monotonic_ms"]
-        self.wall += how["wall_ms"]
+    def advance_clock(self, args):
+        self.monotonic += args["monotonic_ms"]
+        self.wall += args["wall_ms"]
 
-    def linger(self, how):
-        self.core.may_linger = how
+    def set_long_poll(self, args):
+        self.machine.may_long_poll = args
 
-    def release(self, _how):
-        self.core.release(self.clock.now())
+    def release(self, _args):
+        self.machine.release(self.clock.now())
 
-    def compare(self, how):
-        left = round(max(0, self.core.until - self.clock.now()))
-        said = {"state": self.core.state, "left_ms": left, "token": (self.core.tokens or (None,))[0], "reason": self.core.reason}
-        assert {field: said[field] for field in how} == how, f"it is {said}"
+    def expect_state(self, args):
+        left = round(max(0, self.machine.local_deadline - self.clock.now()))
+        actual = {"state": self.machine.state, "left_ms": left, "token": (self.machine.tokens or (None,))[0], "reason": self.machine.reason}
+        assert {field: actual[field] for field in args} == args, f"it is {actual}"
 
 
-class Vectors(unittest.TestCase):
-    def test_the_client_does_what_the_scripts_say(self):
-        scripts = sorted(VECTORS.glob("*.json"))
-        self.assertTrue(scripts, f"there are no scripts in {VECTORS}")
-        for path in scripts:
-            player = Player()
+class VectorTest(unittest.TestCase):
+    def test_state_machine_passes_all_vectors(self):
+        paths = sorted(VECTORS_DIR.glob("*.json"))
+        self.assertTrue(paths, f"there are no scripts in {VECTORS_DIR}")
+        for path in paths:
+            runner = VectorRunner()
             for number, step in enumerate(json.loads(path.read_text(encoding="utf-8"))["steps"], 1):
-                with self.subTest(script=path.name, step=number, does=step):
-                    player.play(step)
+                with self.subTest(vector=path.name, step=number, content=step):
+                    runner.run_step(step)
                     continue
                 break  # what follows would fail, too
             else:
-                with self.subTest(script=path.name, step="the end"):
-                    assert not player.sent, f"it also sends {player.sent}"
+                with self.subTest(vector=path.name, step="the end"):
+                    assert not runner.unchecked, f"it also sends {runner.unchecked}"
 
 
 if __name__ == "__main__":

@@ -8,13 +8,13 @@ import threading
 import weakref
 from typing import List, MutableMapping, Set
 
-from ._core import HELD, WAITING
-from ._keeper import Keeper
+from ._hold import Hold
+from ._state_machine import HELD, WAITING
 
 # So long, what an actor has left before may still be taken back under its name.
-MOMENT_S = 0.25
+RELEASE_WAIT_S = 0.25
 
-_numbers = itertools.count(1)
+_actor_numbers = itertools.count(1)
 
 
 class Actor:
@@ -22,42 +22,42 @@ class Actor:
 
     def __init__(self, kind: str) -> None:
         self._kind = kind
-        self._name = f"{kind}-{next(_numbers)}"
-        self._holds: Set[Keeper] = set()
+        self._name = f"{kind}-{next(_actor_numbers)}"
+        self._holds: Set[Hold] = set()
 
-    def left(self) -> List[Keeper]:
+    def pending_releases(self) -> List[Hold]:
         """What it neither has nor awaits any more, though no node has said that it is taken back."""
-        left = []
+        pending = []
         for hold in self._holds.copy():
-            if hold.is_gone or hold.is_left:
+            if hold.is_removed or hold.is_inherited:
                 self._holds.discard(hold)
             elif hold.state() not in (WAITING, HELD):
-                left.append(hold)
-        return left
+                pending.append(hold)
+        return pending
 
-    def awaited(self) -> List[Keeper]:
+    def releases_to_await(self) -> List[Hold]:
         """What it briefly waits for, to keep its name. A background release is worth that only while it holds other locks."""
-        left = self.left()
-        return left if len(left) < len(self._holds) else [hold for hold in left if not hold.is_in_background]
+        pending = self.pending_releases()
+        return pending if len(pending) < len(self._holds) else [hold for hold in pending if not hold.is_background_release]
 
     def name(self) -> str:
         """Its name for the next request: a new one, if something is left under the old one."""
-        if self._holds and self.left():
-            self._name, self._holds = f"{self._kind}-{next(_numbers)}", set()
+        if self._holds and self.pending_releases():
+            self._name, self._holds = f"{self._kind}-{next(_actor_numbers)}", set()
         return self._name
 
-    def takes(self, hold: Keeper) -> None:
+    def add_hold(self, hold: Hold) -> None:
         self._holds.add(hold)
 
 
 _actors: "MutableMapping[object, Actor]" = weakref.WeakKeyDictionary()
 
 
-def actor_of(party: object, kind: str) -> Actor:
-    return _actors.get(party) or _actors.setdefault(party, Actor(kind))
+def actor_of(owner: object, kind: str) -> Actor:
+    return _actors.get(owner) or _actors.setdefault(owner, Actor(kind))
 
 
-def this_thread() -> Actor:
+def current_actor() -> Actor:
     """Greenlets, as those of gevent, share a thread, but wait each on its own."""
     greenlet = sys.modules.get("greenlet")
     return actor_of(greenlet.getcurrent() if greenlet else threading.current_thread(), "thread")

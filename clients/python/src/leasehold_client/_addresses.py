@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Iterable, List, Optional
 from urllib.parse import quote
 
-PORT = 7402
-PORTS = {"http": 80, "https": 443}
+DEFAULT_PORT = 7402
+SCHEME_PORTS = {"http": 80, "https": 443}
 _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
 _AUTHORITY = re.compile(r"(?:([\w.-]+)|\[([\w.]*:[\w.:]*)\])(?::([^:]*))?", re.ASCII)
 
@@ -47,20 +47,20 @@ def _parse(entry: str, ca: Optional[ssl.SSLContext]) -> Node:
     scheme = ""
     if match := _SCHEME.match(entry):
         scheme, entry = match[1].lower(), entry[match.end() :]
-        if scheme not in PORTS:
+        if scheme not in SCHEME_PORTS:
             raise ValueError(f"unsupported scheme {scheme}://, use http:// or https://")
     authority, slash, path = entry.partition("/")
     if "@" in authority:
         raise ValueError("a user name or password is not supported, use an access token")
-    for sign, part in ("?", "query"), ("#", "fragment"):
-        if sign in entry:
+    for delimiter, part in ("?", "query"), ("#", "fragment"):
+        if delimiter in entry:
             raise ValueError(f"a {part} is not supported")
     match = _AUTHORITY.fullmatch(authority)
     if not match:
         raise ValueError("the host is missing or invalid (an IPv6 address needs brackets)")
     host, port = (match[1] or match[2]).lower(), match[3]
     if port is None or (scheme and not port):
-        port = str(PORTS.get(scheme, PORT))
+        port = str(SCHEME_PORTS.get(scheme, DEFAULT_PORT))
     if not re.fullmatch("0*[1-9][0-9]{0,4}", port) or int(port) > 65_535:
         raise ValueError("the port must be a number from 1 to 65535")
     tls = (ca or ssl.create_default_context()) if scheme == "https" else None if scheme else ca

@@ -7,18 +7,18 @@ import functools
 from types import TracebackType
 from typing import Any, Awaitable, Callable, Literal, Optional, Type, TypeVar, cast
 
-from ._actor import MOMENT_S, Actor, actor_of
-from ._ask import LOOK_S, RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
-from ._awaiting import until_set
-from ._core import LOST
+from ._actor import RELEASE_WAIT_S, Actor, actor_of
+from ._async_wait import wait_until_set
+from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, BaseLocks, Named, is_busy, reject_generator
 from ._latch import Latch
 from ._notices import log
+from ._state_machine import LOST
 from .errors import LeaseholdError, LockLost
 
 Function = TypeVar("Function", bound=Callable[..., Awaitable[Any]])
 
 
-class AsyncLocks(Connected):
+class AsyncLocks(BaseLocks):
     """A Leasehold client for asyncio."""
 
     def lock(
@@ -40,7 +40,7 @@ class AsyncLocks(Connected):
 
     async def close(self) -> None:
         """Waits up to 3 s for pending background releases. Held locks and the connections, which clients share, are not affected."""
-        await until_set(self._flush(), RELEASE_S_MAX)
+        await wait_until_set(self._flush(), RELEASE_S_MAX)
 
 
 class Loss(asyncio.Event):
@@ -60,11 +60,11 @@ class Loss(asyncio.Event):
         self.latch.set()
 
     async def wait(self) -> Literal[True]:
-        await until_set(self.latch)
+        await wait_until_set(self.latch)
         return True
 
 
-class AsyncLock(Hold):
+class AsyncLock(BaseLock):
     """A lock that is renewed until it is released, even while the event loop is blocked."""
 
     _lost: Optional[Loss] = None
@@ -72,84 +72,86 @@ class AsyncLock(Hold):
     @property
     def lost(self) -> asyncio.Event:
         """An event that is set when the lock is lost, but not when it is released."""
-        keeper = self._keeper
-        if keeper is None:
+        hold = self._hold
+        if hold is None:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
-        if self._lost is None or self._lost.latch is not keeper.lost:
-            self._lost = Loss(keeper.lost)
-        if keeper.is_left:
+        if self._lost is None or self._lost.latch is not hold.lost:
+            self._lost = Loss(hold.lost)
+        if hold.is_inherited:
             self._lost.set()
         return self._lost
 
     async def acquire(self) -> bool:
         """Acquires the lock. Returns False if another client still holds it when `timeout` ends."""
         _check_loop()
-        refusal = await self._take(None)
-        if refusal and not is_busy(refusal):
-            raise refusal
-        return refusal is None
+        error = await self._acquire(None)
+        if error and not is_busy(error):
+            raise error
+        return error is None
 
     async def release(self) -> None:
         """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
-        keeper = self._keeper
-        if keeper is None or keeper.is_in_background or keeper.is_left:
+        hold = self._hold
+        if hold is None or hold.is_background_release or hold.is_inherited:
             return
-        is_kept = self._left_to_keep(keeper) > 0
+        is_delayed = self._at_least_remaining(hold) > 0
         try:
-            while is_kept and (left := self._left_to_keep(keeper)):
-                await until_set(keeper.over, min(left, LOOK_S))
+            while is_delayed and (remaining := self._at_least_remaining(hold)):
+                await wait_until_set(hold.done, min(remaining, CLOCK_CHECK_S))
         finally:
-            keeper.release()
-        if is_kept and self._is_lost_after_work(keeper):
+            hold.release()
+        if is_delayed and self._log_if_lost(hold):
             return
-        if keeper.state() != LOST:
-            await until_set(keeper.over, RELEASE_S_MAX)  # After that, or if this task is cancelled, it goes on in the background.
-        if keeper.state() == LOST:
-            raise keeper.error()
+        if hold.state() != LOST:
+            await wait_until_set(hold.done, RELEASE_S_MAX)  # After that, or if this task is cancelled, it goes on in the background.
+        if hold.state() == LOST:
+            raise hold.error()
 
     async def __aenter__(self) -> "AsyncLock":
         _check_loop()
         task = asyncio.current_task()
         actor = actor_of(task, "task") if task else None
-        for hold in actor.awaited() if actor else ():
-            await until_set(hold.over, MOMENT_S)
-        refusal = await self._take(actor)
-        if refusal:
-            raise refusal
+        for hold in actor.releases_to_await() if actor else ():
+            await wait_until_set(hold.done, RELEASE_WAIT_S)
+        error = await self._acquire(actor)
+        if error:
+            raise error
         return self
 
-    async def __aexit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
+    async def __aexit__(
+        self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]
+    ) -> None:
         try:
             self._skip_at_least(error)
             await self.release()
-            self._check_process()
+            self._raise_if_forked()
         except LockLost:
             if error is None:
                 raise
 
     def __call__(self, function: Function) -> Function:
         """Decorates an `async def`, so that each call runs under the lock."""
-        refuse_generator(function)
+        reject_generator(function)
 
         @functools.wraps(function)
-        async def locked(*args: Any, **named: Any) -> Any:
-            async with self._again(AsyncLock):
-                return await function(*args, **named)
+        async def locked(*args: Any, **kwargs: Any) -> Any:
+            async with self._copy_as(AsyncLock):
+                return await function(*args, **kwargs)
 
         return cast(Function, locked)
 
-    async def _take(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
-        keeper = self._hold(actor)
+    async def _acquire(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
+        hold = self._new_hold(actor)
         try:
-            self._use(keeper, is_block=actor is not None)
-            keeper.start()
-            await until_set(keeper.noticed)
-            if keeper.notice:
-                log.warning("%s", keeper.notice)
-                await until_set(keeper.settled)
-            return keeper.refusal()
+            self._attach(hold, is_with_block=actor is not None)
+            hold.start()
+            await wait_until_set(hold.notice_ready)
+            if hold.notice:
+                log.warning("%s", hold.notice)
+                await wait_until_set(hold.settled)
+            return hold.acquire_error()
         except BaseException:  # such as the cancellation of this task
-            keeper.release()
+            hold.release()
             raise
 
 

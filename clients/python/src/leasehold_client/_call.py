@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Optional, Protocol
 
-from ._core import Request
+from ._state_machine import Request
 
 
 class Sender(Protocol):
@@ -19,24 +19,24 @@ class Sender(Protocol):
         """The request has to be repeated, although the node is not at fault."""
 
 
-class Carrier(Protocol):
+class Transport(Protocol):
     """The connection or task that currently has a call."""
 
     def cancel(self, call: Call) -> None:
         """The response no longer counts."""
 
-    def on_late(self, call: Call) -> None:
+    def on_overdue(self, call: Call) -> None:
         """The response is overdue, but still counts."""
 
 
 class Call:
-    __slots__ = ("sender", "request", "carrier", "number", "received_before", "addresses_tried")
+    __slots__ = ("sender", "request", "transport", "number", "received_at_send", "addresses_tried")
 
     def __init__(self, sender: Sender, request: Request) -> None:
         self.sender, self.request = sender, request
-        self.carrier: Optional[Carrier] = None
+        self.transport: Optional[Transport] = None
         self.number = 0
         """Its `n` on a WebSocket."""
-        self.received_before = -1
+        self.received_at_send = -1
         """How many messages that WebSocket had received when the request was written."""
         self.addresses_tried = 0

@@ -7,12 +7,12 @@ import json
 from typing import Any, Dict, List, Optional, Protocol
 
 from ._call import Call
-from ._core import HOLD
 from ._dialer import Dialer
 from ._frames import CLOSE, NORMAL_CLOSURE, TEXT, Closed, ProtocolError, frame, is_accepted, new_key, read_message, upgrade_headers
 from ._http import read_head, request_head
-from ._plain import IDLE_S_MAX
-from ._token import Token
+from ._http_pool import IDLE_S_MAX
+from ._state_machine import HOLD_PATH
+from ._token import AccessToken
 
 MESSAGE_BYTES_MAX = 64 << 10
 # This many typical requests fit into one message.
@@ -30,7 +30,7 @@ class TokenReplaced(Exception):
     """The upgrade was rejected with 401, and there is a newer token."""
 
 
-class Owner(Protocol):
+class ChannelOwner(Protocol):
     def on_message(self, channel: Channel, is_leader: bool) -> None: ...
 
     def on_success(self) -> None: ...
@@ -49,7 +49,7 @@ class Owner(Protocol):
 class Channel:
     """Calls may be sent before the connection is open, and then wait for it."""
 
-    def __init__(self, owner: Owner, dialer: Dialer, token: Token) -> None:
+    def __init__(self, owner: ChannelOwner, dialer: Dialer, token: AccessToken) -> None:
         self.is_open = False
         """Whether the node's first message has arrived."""
         self.is_retired = False
@@ -59,14 +59,14 @@ class Channel:
         self._loop = asyncio.get_running_loop()
         self._writer: Optional[asyncio.StreamWriter] = None
         self._unsent: List[Call] = []
-        self._sent = self._received = 0
+        self._last_number = self._received_count = 0
         self._used_at = self._opened_at = self._loop.time()
         self._timer = self._loop.call_later(STALL_S, self._check_handshake)
         self._task = self._loop.create_task(self._run(dialer))
 
     def send(self, call: Call) -> None:
-        self._sent = call.number = self._sent + 1
-        call.carrier = self
+        self._last_number = call.number = self._last_number + 1
+        call.transport = self
         self.calls[call.number] = call
         if self.is_open:
             if not self._unsent:
@@ -78,13 +78,13 @@ class Channel:
         if not self.calls:
             self._on_idle()
 
-    def on_late(self, call: Call) -> None:
+    def on_overdue(self, call: Call) -> None:
         if not self.is_open:
             self._owner.demote(None)
             self._owner.on_stall(call)
-        elif call.received_before == self._received:
+        elif call.received_at_send == self._received_count:
             # If the handshake used up most of the request's time, the node has had no chance to respond.
-            if self._opened_at * 1000 < (call.request.sent + call.request.overdue) / 2:
+            if self._opened_at * 1000 < (call.request.sent_at + call.request.overdue_at) / 2:
                 self._owner.demote(self)
 
     def retire(self) -> None:
@@ -116,9 +116,9 @@ class Channel:
             self._owner.on_stall(next(iter(self.calls.values())))
 
     def _check_idle(self) -> None:
-        left = IDLE_S_MAX if self.calls else self._used_at + IDLE_S_MAX - self._loop.time()
-        if left > 0:
-            self._timer = self._loop.call_later(left, self._check_idle)
+        remaining = IDLE_S_MAX if self.calls else self._used_at + IDLE_S_MAX - self._loop.time()
+        if remaining > 0:
+            self._timer = self._loop.call_later(remaining, self._check_idle)
         else:
             self._close()
 
@@ -128,7 +128,7 @@ class Channel:
             key = new_key()
             self._write(request_head("GET", dialer.node, "/v1/connect", self._token_sent, upgrade_headers(key)))
             head = await read_head(reader)
-            if head.status == 401 and self._token.replace(self._token_sent):
+            if head.status == 401 and self._token.reload(self._token_sent):
                 raise TokenReplaced
             if not is_accepted(head, key):
                 raise ConnectionError(f"the upgrade to a WebSocket failed (HTTP {head.status})")
@@ -136,7 +136,7 @@ class Channel:
                 self._receive(await read_message(reader, self._write))
         except Exception as error:
             if isinstance(error, Closed) and error.code == TOKEN_REVOKED:
-                self._token.replace(self._token_sent)
+                self._token.reload(self._token_sent)
             self._end(ConnectionError("connection closed without a response") if isinstance(error, EOFError) else error)
         finally:
             if self._writer:
@@ -154,7 +154,7 @@ class Channel:
             responses = [(int(response["n"]), int(response["status"]), response.get("body")) for response in message["responses"]]
         except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
             raise ProtocolError("malformed message") from None
-        self._received += 1
+        self._received_count += 1
         if not self.is_open:
             self._open()
         self._owner.on_message(self, message.get("leader") is True)
@@ -163,7 +163,7 @@ class Channel:
             call = self.calls.pop(number, None)
             if call is None:
                 continue
-            if status == 401 and self._token.replace(self._token_sent):
+            if status == 401 and self._token.reload(self._token_sent):
                 self.is_retired = True
                 call.sender.on_interruption(call)
             elif call.sender.on_response(call, status, body):
@@ -193,8 +193,8 @@ class Channel:
         """Returns the frames for these calls. A request that fits no message, or is not valid JSON, is posted instead."""
         batch: List[Any] = []
         for call in calls:
-            call.received_before = self._received
-            batch.append({"n": call.number, "call": "hold" if call.request.path == HOLD else "release", "body": call.request.body})
+            call.received_at_send = self._received_count
+            batch.append({"n": call.number, "call": "hold" if call.request.path == HOLD_PATH else "release", "body": call.request.body})
         try:
             text = _to_json(batch).encode()
             if len(text) <= MESSAGE_BYTES_MAX:

@@ -8,10 +8,10 @@ import time
 from typing import Callable, Tuple
 
 # Two clocks are never read at the same moment, and this must not add up. No machine sleeps for such a short time.
-NOISE_MS = 50.0
+JITTER_MS = 50.0
 
 
-class Clock:
+class SuspendAwareClock:
     """The monotonic clock, and whatever the wall clock gains on it.
 
     The larger of the two would not do: after a correction of the wall clock, a dead lock would come alive.
@@ -20,31 +20,31 @@ class Clock:
     def __init__(self, read: Callable[[], Tuple[float, float]]) -> None:
         self._read = read
         monotonic, wall = read()
-        self._seen = wall - monotonic, 0.0
+        self._offsets = wall - monotonic, 0.0
         """How far the wall clock is ahead, and how long the machine has slept."""
-        self._turn = threading.RLock()  # A signal handler may come in between, and finds a pair that is true.
+        self._mutex = threading.RLock()  # A signal handler may come in between, and finds a pair that is true.
 
     def now(self) -> float:
-        with self._turn:
-            ahead, slept = self._seen
+        with self._mutex:
+            wall_offset, suspended = self._offsets
             monotonic, wall = self._read()
-            gain = wall - monotonic - ahead
-            if gain > NOISE_MS:
-                slept += gain
-            if gain > NOISE_MS or gain < 0:
-                self._seen = ahead + gain, slept
-            return monotonic + slept
+            gain = wall - monotonic - wall_offset
+            if gain > JITTER_MS:
+                suspended += gain
+            if gain > JITTER_MS or gain < 0:
+                self._offsets = wall_offset + gain, suspended
+            return monotonic + suspended
 
 
-def clock_of_this_machine() -> Callable[[], float]:
+def system_clock() -> Callable[[], float]:
     """Linux, macOS and Windows have a clock that counts sleep. Elsewhere the wall clock tells of it."""
     if sys.platform == "win32":
         return lambda: time.monotonic() * 1000
-    number = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None)
+    clock_id = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None)
     try:
-        if number is not None:
-            time.clock_gettime(number)
-            return lambda: time.clock_gettime(number) * 1000
+        if clock_id is not None:
+            time.clock_gettime(clock_id)
+            return lambda: time.clock_gettime(clock_id) * 1000
     except OSError:  # an old kernel
         pass
-    return Clock(lambda: (time.monotonic() * 1000, time.time() * 1000)).now
+    return SuspendAwareClock(lambda: (time.monotonic() * 1000, time.time() * 1000)).now

@@ -7,7 +7,7 @@ import socket
 from typing import Callable, Tuple
 
 from ._addresses import Node
-from ._names import Address, Host
+from ._resolver import Address, Host
 
 Stream = Tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -29,18 +29,18 @@ class Dialer:
     async def connect(self) -> Stream:
         self._host.refresh()
         family, address = self._address
-        opened = None
+        sock = None
         try:
-            opened = socket.socket(family, socket.SOCK_STREAM)
-            self._on_socket(opened)
-            opened.setblocking(False)
-            opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await asyncio.get_running_loop().sock_connect(opened, address)
+            sock = socket.socket(family, socket.SOCK_STREAM)
+            self._on_socket(sock)
+            sock.setblocking(False)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            await asyncio.get_running_loop().sock_connect(sock, address)
             name = self.node.host.rstrip(".") if self.node.tls else None  # Certificates have no trailing dot.
-            return await asyncio.open_connection(sock=opened, ssl=self.node.tls, server_hostname=name)
+            return await asyncio.open_connection(sock=sock, ssl=self.node.tls, server_hostname=name)
         except BaseException as error:
-            if opened:
-                opened.close()
+            if sock:
+                sock.close()
             if isinstance(error, Exception):
                 raise ConnectFailed(error) from None
             raise

@@ -11,15 +11,15 @@ from ._call import Call
 from ._channel import Channel, TokenReplaced
 from ._dialer import ConnectFailed, Dialer
 from ._frames import ProtocolError
-from ._plain import Plain
-from ._token import Token
+from ._http_pool import HttpPool
+from ._token import AccessToken
 
 UPGRADE_RETRY_S = 10.0
 # The minimum time between two connections that are opened because an address misbehaves.
-REPLACE_S = 1.0
+RECONNECT_INTERVAL_S = 1.0
 
 
-class Observer(Protocol):
+class EndpointObserver(Protocol):
     def on_message(self, endpoint: Endpoint, is_leader: bool) -> None: ...
 
     def on_success(self, endpoint: Endpoint) -> None: ...
@@ -31,12 +31,12 @@ class Observer(Protocol):
 
 
 class Endpoint:
-    def __init__(self, observer: Observer, node: int, dialer: Dialer, token: Token) -> None:
+    def __init__(self, observer: EndpointObserver, node: int, dialer: Dialer, token: AccessToken) -> None:
         self.node = node
         """The index among the configured nodes."""
-        self.is_plain = False
+        self.is_fallback = False
         """Whether requests bypass the WebSocket. Upgrades then run in the background."""
-        self.plain = Plain(dialer, token)
+        self.pool = HttpPool(dialer, token)
         self.failed_at = -math.inf
         self._observer, self._dialer, self._token = observer, dialer, token
         self._loop = asyncio.get_running_loop()
@@ -53,7 +53,7 @@ class Endpoint:
         channel = self._channel
         if channel is None or channel.is_retired:
             channel = self.upgrade()
-        if channel is None or self.is_plain:
+        if channel is None or self.is_fallback:
             self.post(call)
         else:
             channel.send(call)
@@ -61,17 +61,17 @@ class Endpoint:
     def upgrade(self) -> Optional[Channel]:
         """Opens a WebSocket, unless there is one or an upgrade has failed recently."""
         now = self._loop.time()
-        if self.channel is None and (not self.is_plain or now >= self._upgraded_at + self._retry_s):
+        if self.channel is None and (not self.is_fallback or now >= self._upgraded_at + self._retry_s):
             self._upgraded_at, self._retry_s = now, UPGRADE_RETRY_S
             self._channel = Channel(self, self._dialer, self._token)
         return self.channel
 
     def post(self, call: Call) -> None:
-        call.carrier = _Post(self, self._loop.create_task(self._post(call)))
+        call.transport = _PostTransport(self, self._loop.create_task(self._post(call)))
 
     def close(self) -> None:
         """Closes the connections once their open requests have ended."""
-        self.plain.close_idle()
+        self.pool.close_idle()
         channel = self.channel
         if channel and (channel.is_open or not channel.calls):
             channel.retire()
@@ -82,16 +82,16 @@ class Endpoint:
             return  # Its remaining requests are no evidence against the connection that replaced it.
         self.failed_at = self._loop.time()
         # Behind a load balancer, a new connection may reach another node.
-        if self.failed_at >= self._replaced_at + REPLACE_S:
+        if self.failed_at >= self._replaced_at + RECONNECT_INTERVAL_S:
             self._replaced_at = self.failed_at
-            self.plain.close_idle()
+            self.pool.close_idle()
             if channel:
                 channel.retire()
         self._observer.on_fault(self)
 
     def on_message(self, channel: Channel, is_leader: bool) -> None:
         if not channel.is_retired:
-            self.is_plain = False
+            self.is_fallback = False
             self._observer.on_message(self, is_leader)
 
     def on_success(self) -> None:
@@ -99,7 +99,7 @@ class Endpoint:
 
     def on_stall(self, call: Call) -> None:
         """Posts one call. A response shows that a proxy blocks the upgrade, and that the node itself does not hang."""
-        if self._channel and self._loop.time() >= self._probed_at + REPLACE_S:
+        if self._channel and self._loop.time() >= self._probed_at + RECONNECT_INTERVAL_S:
             self._probed_at = self._loop.time()
             self._channel.cancel(call)
             self._post_waiting([call])
@@ -117,20 +117,20 @@ class Endpoint:
             for call in calls:
                 call.sender.on_interruption(call)
         elif channel.is_open or isinstance(error, TimeoutError):
-            if channel.is_open and self._loop.time() < self.failed_at + REPLACE_S:
-                self.is_plain = True  # Something keeps corrupting the WebSocket, and reconnecting would not help.
+            if channel.is_open and self._loop.time() < self.failed_at + RECONNECT_INTERVAL_S:
+                self.is_fallback = True  # Something keeps corrupting the WebSocket, and reconnecting would not help.
             self.demote(None)
             for call in calls:
                 call.sender.on_failure(call, error)
         else:
-            self.is_plain = True
+            self.is_fallback = True
             self._post_waiting(calls)
 
     def _post_waiting(self, calls: List[Call]) -> None:
         """Posts calls that were waiting for the handshake. Long polls are repeated instead, because plain ones are limited."""
         for call in calls:
             if call.request.wait:
-                call.carrier = None
+                call.transport = None
                 self._loop.call_soon(call.sender.on_interruption, call)
             else:
                 self.post(call)
@@ -143,9 +143,9 @@ class Endpoint:
             call.sender.on_failure(call, error)
             return
         try:
-            status, response = await self.plain.post(request.path, body, is_long_poll=request.wait > 0)
+            status, response = await self.pool.post(request.path, body, is_long_poll=request.wait > 0)
         except Exception as error:
-            self._retry_s = REPLACE_S  # The upgrade may have failed only because the node was down.
+            self._retry_s = RECONNECT_INTERVAL_S  # The upgrade may have failed only because the node was down.
             self.demote(None)
             if isinstance(error, ConnectFailed):
                 self._observer.reroute(self, call, error.error)
@@ -154,7 +154,7 @@ class Endpoint:
             return
         channel = self.channel
         if channel and not channel.is_open and self._probed_at >= self._upgraded_at:
-            self.is_plain = True
+            self.is_fallback = True
             waiting, channel.calls = list(channel.calls.values()), {}
             self._post_waiting(waiting)
         if call.sender.on_response(call, status, response):
@@ -163,7 +163,7 @@ class Endpoint:
             self.demote(None)
 
 
-class _Post:
+class _PostTransport:
     """The carrier of a plain request."""
 
     def __init__(self, endpoint: Endpoint, task: "asyncio.Task[None]") -> None:
@@ -172,5 +172,5 @@ class _Post:
     def cancel(self, call: Call) -> None:
         self._task.cancel()
 
-    def on_late(self, call: Call) -> None:
+    def on_overdue(self, call: Call) -> None:
         self._endpoint.demote(None)

@@ -21,8 +21,8 @@ _ACCEPT_SUFFIX = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 class ProtocolError(Exception):
     """The peer sent something that no node sends."""
 
-    def __init__(self, what: str) -> None:
-        super().__init__(f"{what} on the WebSocket: is this a Leasehold node?")
+    def __init__(self, problem: str) -> None:
+        super().__init__(f"{problem} on the WebSocket: is this a Leasehold node?")
 
 
 class Closed(ConnectionError):

@@ -54,11 +54,11 @@ async def read_response(reader: asyncio.StreamReader) -> Tuple[int, bytes, bool]
             return status, await _read_chunks(reader), is_persistent
         if "content-length" in headers:
             (size,) = {int(value) for value in headers["content-length"].split(",")}
-            return status, await reader.readexactly(_bounded(size)), is_persistent
+            return status, await reader.readexactly(_check_size(size)), is_persistent
         body = bytearray()
         while part := await reader.read(BODY_MAX):
             body += part
-            _bounded(len(body))
+            _check_size(len(body))
         return status, bytes(body), False
     except asyncio.IncompleteReadError:
         raise ConnectionError("connection closed during the response") from None
@@ -84,15 +84,15 @@ async def _read_headers(reader: asyncio.StreamReader) -> Dict[str, str]:
 
 async def _read_chunks(reader: asyncio.StreamReader) -> bytes:
     body = bytearray()
-    while size := _bounded(int((await reader.readuntil(b"\n")).partition(b";")[0], 16)):
-        _bounded(len(body) + size)
+    while size := _check_size(int((await reader.readuntil(b"\n")).partition(b";")[0], 16)):
+        _check_size(len(body) + size)
         body += await reader.readexactly(size)
         await reader.readuntil(b"\n")
     await _read_headers(reader)  # trailers
     return bytes(body)
 
 
-def _bounded(size: int) -> int:
+def _check_size(size: int) -> int:
     if not 0 <= size <= BODY_MAX:
         raise ConnectionError(f"a response of {size} bytes is too large for a Leasehold node")
     return size

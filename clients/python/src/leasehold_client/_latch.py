@@ -5,7 +5,7 @@ from __future__ import annotations
 import queue
 from typing import Callable, Dict, Optional
 
-from ._threads import inbox
+from ._threads import new_wake_queue
 
 
 class Latch:
@@ -16,37 +16,37 @@ class Latch:
     the engine: not even the one within an Event.
     """
 
-    __slots__ = ("is_set", "_calls")
+    __slots__ = ("is_set", "_callbacks")
 
     def __init__(self) -> None:
         self.is_set = False
-        self._calls: Dict[Callable[[object], object], None] = {}
+        self._callbacks: Dict[Callable[[object], object], None] = {}
 
     def set(self) -> None:
         self.is_set = True
-        if self._calls:
-            for call in self._calls.copy():
-                call(self)
-                self._calls.pop(call, None)
+        if self._callbacks:
+            for callback in self._callbacks.copy():
+                callback(self)
+                self._callbacks.pop(callback, None)
 
-    def then(self, call: Callable[[object], object]) -> None:
+    def add_callback(self, callback: Callable[[object], object]) -> None:
         """Has it called once this is set, in whichever thread, maybe twice."""
-        self._calls[call] = None
+        self._callbacks[callback] = None
         if self.is_set:
-            call(self)
+            callback(self)
 
-    def forget(self, call: Callable[[object], object]) -> None:
-        self._calls.pop(call, None)
+    def remove_callback(self, callback: Callable[[object], object]) -> None:
+        self._callbacks.pop(callback, None)
 
     def wait(self, timeout: Optional[float] = None) -> bool:
         if not self.is_set:
-            told = inbox()
-            put = told.put
-            self.then(put)
+            wake_queue = new_wake_queue()
+            put = wake_queue.put
+            self.add_callback(put)
             try:
-                told.get(timeout=None if timeout is None else max(timeout, 0))
+                wake_queue.get(timeout=None if timeout is None else max(timeout, 0))
             except queue.Empty:
                 pass
             finally:
-                self.forget(put)
+                self.remove_callback(put)
         return self.is_set

@@ -6,7 +6,7 @@ from collections import OrderedDict
 from typing import Protocol, Set
 
 # Holds that await their first response. In a larger burst, responses would be late and every hold would repeat its request.
-STARTING_MAX, STARTING_PLAIN_MAX = 512, 50
+STARTING_MAX, STARTING_FALLBACK_MAX = 512, 50
 # Each plain long poll uses a connection, and therefore a file descriptor.
 LONG_POLLS_MAX = 100
 
@@ -15,7 +15,7 @@ class Waiter(Protocol):
     def wake(self) -> None: ...
 
 
-class Turns:
+class Limiter:
     """Gives a turn to at most `limit` holds. A freed turn goes to the hold that has waited longest."""
 
     def __init__(self, limit: int) -> None:
@@ -24,10 +24,10 @@ class Turns:
         self._queue: "OrderedDict[Waiter, None]" = OrderedDict()
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         return len(self._active) < self.limit and not self._queue
 
-    def take(self, hold: Waiter) -> bool:
+    def try_acquire(self, hold: Waiter) -> bool:
         """Returns whether the hold has a turn. If not, it is queued, and woken once it has one."""
         if hold in self._active:
             return True
@@ -37,7 +37,7 @@ class Turns:
         self._active.add(hold)
         return True
 
-    def leave(self, hold: Waiter) -> None:
+    def release(self, hold: Waiter) -> None:
         """Frees the hold's turn, or removes it from the queue."""
         self._active.discard(hold)
         if self._queue:

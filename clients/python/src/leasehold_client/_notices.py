@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Optional, Sequence
 
 from ._cluster import Cluster
-from ._words import owners_of
+from ._messages import format_owners
 
 log = logging.getLogger("leasehold_client")
 
@@ -20,7 +20,7 @@ NOTICE_INTERVAL_S = 10.0
 LOOKUP_S_MAX = 10.0
 
 
-def may_report(cluster: Cluster) -> bool:
+def claim_notice(cluster: Cluster) -> bool:
     """Claims the next notice, if it is due."""
     now = asyncio.get_running_loop().time()
     if now < cluster.next_notice_at:
@@ -29,21 +29,21 @@ def may_report(cluster: Cluster) -> bool:
     return True
 
 
-async def blocker(cluster: Cluster, namespace: object, names: Sequence[str]) -> Optional[str]:
+async def describe_holders(cluster: Cluster, namespace: object, names: Sequence[str]) -> Optional[str]:
     """Describes the first of these locks that has a holder. None if there is none, or the lookup fails."""
 
-    async def look_up() -> Optional[str]:
-        endpoint = cluster.in_use()
+    async def find_holders() -> Optional[str]:
+        endpoint = cluster.current_endpoint()
         if endpoint is None:
             return None
         for name in names:
             body = json.dumps({"namespace": namespace or "", "name": name}).encode()
-            _, lock = await endpoint.plain.post("/v1/lock", body, is_long_poll=False)
-            owners = owners_of(lock) if isinstance(lock, dict) else ""
+            _, lock = await endpoint.pool.post("/v1/lock", body, is_long_poll=False)
+            owners = format_owners(lock) if isinstance(lock, dict) else ""
             if owners:
                 return f"held by {owners}" if len(names) == 1 else f"{name} is held by {owners}"
         return None
 
     with suppress(Exception):  # The wait itself handles failures of nodes.
-        return await asyncio.wait_for(look_up(), LOOKUP_S_MAX)
+        return await asyncio.wait_for(find_holders(), LOOKUP_S_MAX)
     return None

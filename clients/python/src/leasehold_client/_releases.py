@@ -10,7 +10,7 @@ from ._latch import Latch
 PENDING_MAX = 10_000
 
 
-class Releases:
+class PendingReleases:
     """A release is represented by the latch that is set once it is confirmed or given up."""
 
     def __init__(self) -> None:
@@ -30,18 +30,18 @@ class Releases:
 
     def flush(self, done: Latch) -> None:
         """Sets `done` once the releases that are pending now have ended."""
-        left: Set[object] = set(self.pending)
+        remaining: Set[object] = set(self.pending)
 
         def on_end(release: object) -> None:
-            left.discard(release)
-            if not left:
+            remaining.discard(release)
+            if not remaining:
                 done.set()
 
         for release in self.pending:
-            release.then(on_end)
+            release.add_callback(on_end)
         on_end(None)
 
-    def blocking(self, locks: Sequence[Hashable]) -> Optional[Latch]:
+    def find_blocking(self, locks: Sequence[Hashable]) -> Optional[Latch]:
         """A release that an acquire of these locks has to wait for."""
         for lock in locks:
             if lock in self._by_lock:

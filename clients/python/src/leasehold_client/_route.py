@@ -7,7 +7,7 @@ from typing import Callable, Dict, List
 
 from ._call import Call
 from ._endpoint import Endpoint
-from ._names import Address, Addresses, Host
+from ._resolver import Address, Addresses, Host
 
 
 class Route:
@@ -20,7 +20,7 @@ class Route:
 
     def endpoints(self) -> List[Endpoint]:
         """Requests go to the first. The list is empty until the host name is resolved."""
-        if self._addresses is not self.host.known:
+        if self._addresses is not self.host.cached:
             self._update()
         return self._order
 
@@ -29,16 +29,16 @@ class Route:
         if endpoints:
             endpoints[0].send(call)
         else:
-            call.carrier = _Lookup(asyncio.get_running_loop().create_task(self._resolve_and_send(call)))
+            call.transport = _LookupTransport(asyncio.get_running_loop().create_task(self._resolve_and_send(call)))
 
     def prefer(self, endpoint: Endpoint) -> None:
         self._order.sort(key=lambda other: other is not endpoint)
 
-    def avoid(self, endpoint: Endpoint) -> None:
+    def deprioritize(self, endpoint: Endpoint) -> None:
         self._order.sort(key=lambda other: other is endpoint)
 
     def _update(self) -> None:
-        self._addresses = self.host.known
+        self._addresses = self.host.cached
         for address in set(self._by_address) - set(self._addresses):
             removed = self._by_address.pop(address)
             self._order.remove(removed)
@@ -57,7 +57,7 @@ class Route:
             self.send(call)
 
 
-class _Lookup:
+class _LookupTransport:
     """The carrier of a request that waits for a name server."""
 
     def __init__(self, task: "asyncio.Task[None]") -> None:
@@ -66,5 +66,5 @@ class _Lookup:
     def cancel(self, call: Call) -> None:
         self._task.cancel()
 
-    def on_late(self, call: Call) -> None:
+    def on_overdue(self, call: Call) -> None:
         pass

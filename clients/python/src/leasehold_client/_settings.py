@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Iterable, List, Optional, Sequence, Union
 
-from ._addresses import PORT, Node, parse_nodes
+from ._addresses import DEFAULT_PORT, Node, parse_nodes
 from ._text import decode
 
 
@@ -17,36 +17,36 @@ class TokenFileError(ValueError):
     """The token file is missing or invalid, which may be temporary."""
 
 
-def setting(given: Optional[str], variable: str) -> str:
+def setting(explicit: Optional[str], variable: str) -> str:
     """What was given, or the variable, without the quotes and blanks that env files leave around it."""
-    return given if given is not None else _unquoted(os.environ.get(variable, ""))
+    return explicit if explicit is not None else _unquote(os.environ.get(variable, ""))
 
 
-def token_of(given: Optional[str]) -> str:
+def load_token(explicit: Optional[str]) -> str:
     """The access token that was given, or that of the environment."""
-    if given is not None:
-        return given
+    if explicit is not None:
+        return explicit
     path = setting(None, "LEASEHOLD_TOKEN_FILE")
     if not path:
         token = setting(None, "LEASEHOLD_TOKEN")
         # `leasehold lock` tells its command the fencing token there.
         return token if token.startswith("lht_") else ""
     try:
-        token = _unquoted(decode(Path(path).read_bytes()))
+        token = _unquote(decode(Path(path).read_bytes()))
         check_token(token, [])
     except (OSError, ValueError) as error:
         raise TokenFileError(f"cannot read LEASEHOLD_TOKEN_FILE: {error}") from None
     return token
 
 
-def nodes_of(given: Union[str, Sequence[str], None], tls_ca: str, token: str) -> List[Node]:
+def load_nodes(explicit: Union[str, Sequence[str], None], tls_ca: str, token: str) -> List[Node]:
     """Reads addresses as people write them."""
-    if given is None or isinstance(given, str):
-        given = [given or setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{PORT}"]
-    addresses = list(given) if isinstance(given, Iterable) else [given]
+    if explicit is None or isinstance(explicit, str):
+        explicit = [explicit or setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{DEFAULT_PORT}"]
+    addresses = list(explicit) if isinstance(explicit, Iterable) else [explicit]
     if not all(isinstance(address, str) for address in addresses):
-        raise TypeError(f"nodes={given!r}: expected a string such as '10.0.0.1:{PORT}', or a list of strings")
-    nodes = parse_nodes(addresses, _trust(tls_ca) if tls_ca else None)
+        raise TypeError(f"nodes={explicit!r}: expected a string such as '10.0.0.1:{DEFAULT_PORT}', or a list of strings")
+    nodes = parse_nodes(addresses, _load_ca(tls_ca) if tls_ca else None)
     if not nodes:
         raise ValueError("no node address: pass one, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP")
     check_token(token, nodes)
@@ -56,7 +56,7 @@ def nodes_of(given: Union[str, Sequence[str], None], tls_ca: str, token: str) ->
 def check_token(token: str, nodes: Sequence[Node]) -> None:
     """Refuses a token that others could read on its way, and one that is none."""
     for node in nodes:
-        if token and not node.tls and not _is_here(node.host):
+        if token and not node.tls and not _is_loopback(node.host):
             raise ValueError(
                 f"refusing to send the token to {node} unencrypted: use https://, or set tls_ca or LEASEHOLD_TLS_CA "
                 "to a file with the output of `leasehold secret ca`"
@@ -65,24 +65,24 @@ def check_token(token: str, nodes: Sequence[Node]) -> None:
         raise ValueError("invalid token: it contains spaces, line breaks or other invalid characters")
 
 
-def _unquoted(text: str) -> str:
+def _unquote(text: str) -> str:
     return text.strip().strip("\"'").strip()
 
 
-def _trust(authority: str) -> ssl.SSLContext:
+def _load_ca(path: str) -> ssl.SSLContext:
     try:
-        data = Path(authority).read_bytes()
+        data = Path(path).read_bytes()
         with suppress(ValueError):
             # OpenSSL reads more kinds of PEM blocks from a file than from memory, so only a file that needs it is converted.
             text = decode(data)
             if text.strip() and text.encode() != data.replace(b"\r\n", b"\n"):
                 return ssl.create_default_context(cadata=text.encode("ascii", "replace").decode())
-        return ssl.create_default_context(cafile=authority)
+        return ssl.create_default_context(cafile=path)
     except OSError as error:  # also of ssl
-        raise ValueError(f"cannot load a CA certificate from {authority}: {error}") from error
+        raise ValueError(f"cannot load a CA certificate from {path}: {error}") from error
 
 
-def _is_here(host: str) -> bool:
+def _is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

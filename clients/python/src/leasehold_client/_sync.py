@@ -8,18 +8,18 @@ import threading
 from types import TracebackType
 from typing import Any, Callable, Optional, Type, TypeVar, cast
 
-from ._actor import MOMENT_S, Actor, this_thread
-from ._ask import LOOK_S, RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
+from ._actor import RELEASE_WAIT_S, Actor, current_actor
 from ._async import AsyncLock
-from ._core import LOST
+from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, BaseLocks, Named, is_busy, reject_generator
 from ._latch import Latch
 from ._notices import log
+from ._state_machine import LOST
 from .errors import LeaseholdError, LockLost
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
-class Locks(Connected):
+class Locks(BaseLocks):
     """A Leasehold client for blocking code. It is safe to share between threads and to use after a fork."""
 
     def lock(
@@ -61,7 +61,7 @@ class Loss(threading.Event):
         return self.latch.wait(timeout)
 
 
-class Lock(Hold):
+class Lock(BaseLock):
     """A lock that is renewed in the background until it is released, from any thread."""
 
     _lost = Loss(Latch())  # until it is taken
@@ -69,66 +69,66 @@ class Lock(Hold):
     @property
     def lost(self) -> threading.Event:
         """An event that is set when the lock is lost, but not when it is released."""
-        keeper = self._keeper
-        if keeper and self._lost.latch is not keeper.lost:
-            self._lost = Loss(keeper.lost)
-        if keeper and keeper.is_left:
-            keeper.lost.is_set = True  # The waiters that `set` would wake are threads of the parent.
+        hold = self._hold
+        if hold and self._lost.latch is not hold.lost:
+            self._lost = Loss(hold.lost)
+        if hold and hold.is_inherited:
+            hold.lost.is_set = True  # The waiters that `set` would wake are threads of the parent.
         return self._lost
 
     def acquire(self) -> bool:
         """Acquires the lock. Returns False if another client still holds it when `timeout` ends."""
-        refusal = self._take(None)
-        if refusal and not is_busy(refusal):
-            raise refusal
-        return refusal is None
+        error = self._acquire(None)
+        if error and not is_busy(error):
+            raise error
+        return error is None
 
     def release(self) -> None:
         """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
-        keeper = self._keeper
-        if keeper is None or keeper.is_in_background or keeper.is_left:
+        hold = self._hold
+        if hold is None or hold.is_background_release or hold.is_inherited:
             return
-        is_kept = self._left_to_keep(keeper) > 0
+        is_delayed = self._at_least_remaining(hold) > 0
         try:
-            while left := self._left_to_keep(keeper):
-                keeper.lost.wait(min(left, LOOK_S))
+            while remaining := self._at_least_remaining(hold):
+                hold.lost.wait(min(remaining, CLOCK_CHECK_S))
         finally:
-            keeper.release()
-        if is_kept and self._is_lost_after_work(keeper):
+            hold.release()
+        if is_delayed and self._log_if_lost(hold):
             return
-        if keeper.state() != LOST:
-            keeper.over.wait(RELEASE_S_MAX)  # After that, it goes on in the background.
-        if keeper.state() == LOST:
-            raise keeper.error()
+        if hold.state() != LOST:
+            hold.done.wait(RELEASE_S_MAX)  # After that, it goes on in the background.
+        if hold.state() == LOST:
+            raise hold.error()
 
     def __enter__(self) -> "Lock":
-        actor = this_thread()
-        for hold in actor.awaited():
-            hold.over.wait(MOMENT_S)
-        refusal = self._take(actor)
-        if refusal:
-            raise refusal
+        actor = current_actor()
+        for hold in actor.releases_to_await():
+            hold.done.wait(RELEASE_WAIT_S)
+        error = self._acquire(actor)
+        if error:
+            raise error
         return self
 
-    def __exit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
+    def __exit__(self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]) -> None:
         try:
             self._skip_at_least(error)
             self.release()
-            self._check_process()
+            self._raise_if_forked()
         except LockLost:
             if error is None:
                 raise
 
     def __call__(self, function: Function) -> Function:
         """Decorates a function or an `async def`, so that each call runs under the lock."""
-        refuse_generator(function)
+        reject_generator(function)
         if inspect.iscoroutinefunction(function):
-            return self._again(AsyncLock)(function)
+            return self._copy_as(AsyncLock)(function)
 
         @functools.wraps(function)
-        def locked(*args: Any, **named: Any) -> Any:
-            with self._again(Lock):
-                result = function(*args, **named)
+        def locked(*args: Any, **kwargs: Any) -> Any:
+            with self._copy_as(Lock):
+                result = function(*args, **kwargs)
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError(f"{function} returns a coroutine, which would run without the lock: decorate the `async def` itself")
@@ -136,16 +136,16 @@ class Lock(Hold):
 
         return cast(Function, locked)
 
-    def _take(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
-        keeper = self._hold(actor)
+    def _acquire(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
+        hold = self._new_hold(actor)
         try:
-            self._use(keeper, is_block=actor is not None)
-            keeper.start()
-            keeper.noticed.wait()
-            if keeper.notice:
-                log.warning("%s", keeper.notice)
-            keeper.settled.wait()
-            return keeper.refusal()
+            self._attach(hold, is_with_block=actor is not None)
+            hold.start()
+            hold.notice_ready.wait()
+            if hold.notice:
+                log.warning("%s", hold.notice)
+            hold.settled.wait()
+            return hold.acquire_error()
         except BaseException:  # such as KeyboardInterrupt
-            keeper.release()
+            hold.release()
             raise

@@ -12,7 +12,7 @@ import threading
 from typing import Any, Callable, Optional, Protocol
 
 
-class Inbox(Protocol):
+class WakeQueue(Protocol):
     """What one thread waits for, and another one puts in."""
 
     def put(self, item: object) -> None: ...
@@ -20,34 +20,34 @@ class Inbox(Protocol):
     def get(self, block: bool = True, timeout: Optional[float] = None) -> object: ...
 
 
-def original(module: str, name: str) -> Any:
+def unpatched(module: str, name: str) -> Any:
     """Returns what a module of Python has by itself, without the replacement by gevent."""
-    monkey = _monkey()
+    monkey = _gevent_monkey()
     return monkey.get_original(module, name) if monkey else getattr(importlib.import_module(module), name)
 
 
 def start_thread(run: Callable[[], None]) -> None:
     """Starts a thread that does not keep the program running."""
-    if _monkey():
-        original("_thread", "start_new_thread")(run, ())
+    if _gevent_monkey():
+        unpatched("_thread", "start_new_thread")(run, ())
     else:
         threading.Thread(target=run, name="leasehold", daemon=True).start()
 
 
-def inbox() -> Inbox:
+def new_wake_queue() -> WakeQueue:
     """Returns an inbox that signal handlers may use, too."""
-    if _monkey():
-        return _GreenInbox()
+    if _gevent_monkey():
+        return _GeventWakeQueue()
     return queue.SimpleQueue()
 
 
-def _monkey() -> Any:
+def _gevent_monkey() -> Any:
     """The part of gevent that replaces modules, if it has replaced threads."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey if monkey and monkey.is_module_patched("threading") else None
 
 
-class _GreenInbox:
+class _GeventWakeQueue:
     """Lets the other greenlets run while one of them waits. The queues of gevent are not for items of other threads."""
 
     def __init__(self) -> None:

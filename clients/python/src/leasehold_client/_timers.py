@@ -9,11 +9,11 @@ from typing import Dict, Protocol
 RESOLUTION_MS = 4
 
 
-class Timed(Protocol):
+class TimerTarget(Protocol):
     def on_timer(self) -> None: ...
 
 
-Bucket = Dict[Timed, None]
+Bucket = Dict[TimerTarget, None]
 
 
 class Timers:
@@ -23,16 +23,16 @@ class Timers:
         self._loop = loop
         self._buckets: Dict[int, Bucket] = {}
 
-    def add(self, at_ms: float, timed: Timed) -> Bucket:
+    def add(self, at_ms: float, target: TimerTarget) -> Bucket:
         """To cancel the timer, remove `timed` from the returned bucket."""
         number = math.ceil(at_ms / RESOLUTION_MS)
         bucket = self._buckets.get(number)
         if bucket is None:
             bucket = self._buckets[number] = {}
             self._loop.call_at(number * RESOLUTION_MS / 1000, self._fire, number)
-        bucket[timed] = None
+        bucket[target] = None
         return bucket
 
     def _fire(self, number: int) -> None:
-        for timed in self._buckets.pop(number).copy():
-            self._loop.call_soon(timed.on_timer)
+        for target in self._buckets.pop(number).copy():
+            self._loop.call_soon(target.on_timer)

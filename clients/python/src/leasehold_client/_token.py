@@ -6,11 +6,11 @@ from contextlib import suppress
 from typing import Callable
 
 
-class Token:
+class AccessToken:
     def __init__(self, value: str, read: Callable[[], str]) -> None:
         self.value, self._read = value, read
 
-    def replace(self, rejected: str) -> bool:
+    def reload(self, rejected: str) -> bool:
         """Rereads the token after a node rejected it, and returns whether there is a different one to try.
 
         While the file is missing, empty or invalid, the previous token stays in use.

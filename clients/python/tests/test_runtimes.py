@@ -12,11 +12,11 @@ import unittest
 from types import SimpleNamespace
 from unittest import mock
 
-from fake import Cluster, Node
+from fake import FakeCluster, FakeNode
 from leasehold_client import AsyncLocks, Locks, shared
 
 # uWSGI forks like this: Python's hooks for a fork do not run.
-FORKS_WITHOUT_HOOKS = """
+FORK_WITHOUT_HOOKS_PROGRAM = """
 import ctypes, os, signal, sys
 from leasehold_client import Locks
 locks = Locks(sys.argv[1])
@@ -30,7 +30,7 @@ with locks.lock("schema") as schema:
     schema.check()
 """
 # The main thread of many daemons only starts the others.
-ENDS_ITS_MAIN_THREAD = """
+MAIN_THREAD_EXIT_PROGRAM = """
 import atexit, sys, threading
 from leasehold_client import Locks
 locks = Locks(sys.argv[1])
@@ -46,7 +46,7 @@ def wait():
 threading.Thread(target=wait).start()
 atexit.register(work, "atexit")
 """
-COMPUTES_IN_A_GREENLET = """
+BUSY_GREENLET_PROGRAM = """
 from gevent import monkey; monkey.patch_all()
 import gevent, sys, time
 from leasehold_client import Locks
@@ -65,10 +65,10 @@ gevent.spawn(compute).join()
 """
 
 
-class Programs(unittest.TestCase):
+class RuntimeTest(unittest.TestCase):
     def setUp(self):
-        self.cluster = Cluster()
-        self.node = Node(self.cluster)
+        self.cluster = FakeCluster()
+        self.node = FakeNode(self.cluster)
         self.addCleanup(self.node.stop)
 
     def run_program(self, program, host="127.0.0.1"):
@@ -76,27 +76,27 @@ class Programs(unittest.TestCase):
         return subprocess.run(command, timeout=60, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
 
     @unittest.skipUnless(hasattr(os, "fork"), "this system does not fork")
-    def test_a_child_that_was_forked_without_hooks_takes_locks(self):
-        self.assertEqual(self.run_program(FORKS_WITHOUT_HOOKS), ["True", "False"])
+    def test_child_forked_without_hooks_can_acquire_locks(self):
+        self.assertEqual(self.run_program(FORK_WITHOUT_HOOKS_PROGRAM), ["True", "False"])
 
     @unittest.skipIf((3, 12) <= sys.version_info < (3, 12, 2), "this Python starts no threads after the main thread")
-    def test_locks_are_taken_after_the_end_of_the_main_thread(self):
-        self.assertEqual(self.run_program(ENDS_ITS_MAIN_THREAD, "localhost"), ["thread", "atexit"])
+    def test_acquire_works_after_the_main_thread_exits(self):
+        self.assertEqual(self.run_program(MAIN_THREAD_EXIT_PROGRAM, "localhost"), ["thread", "atexit"])
 
-    def test_a_lock_is_renewed_while_a_test_freezes_the_time(self):
+    def test_lock_is_renewed_while_monotonic_time_is_frozen(self):
         frozen = SimpleNamespace(**{**vars(time), "monotonic": lambda: 1.0})
         with mock.patch("asyncio.base_events.time", frozen), Locks(self.node.address).lock("orders", ttl=3):
-            self.cluster.until(lambda: len(self.cluster.sends()) >= 4)
+            self.cluster.wait_until(lambda: len(self.cluster.request_bodies()) >= 4)
 
     @unittest.skipUnless(importlib.util.find_spec("gevent"), "gevent is not installed")
-    def test_a_lock_is_kept_while_a_greenlet_computes(self):
-        self.assertEqual(self.run_program(COMPUTES_IN_A_GREENLET), ["True"])
+    def test_lock_is_renewed_while_a_greenlet_is_cpu_bound(self):
+        self.assertEqual(self.run_program(BUSY_GREENLET_PROGRAM), ["True"])
 
 
-class Loops(unittest.TestCase):
-    def test_a_loss_reaches_every_event_loop(self):
-        cluster = Cluster()
-        node = Node(cluster)
+class EventLoopTest(unittest.TestCase):
+    def test_lost_event_works_across_event_loops(self):
+        cluster = FakeCluster()
+        node = FakeNode(cluster)
         self.addCleanup(node.stop)
         lock = AsyncLocks(node.address).lock("orders", ttl=3)
 
@@ -106,40 +106,40 @@ class Loops(unittest.TestCase):
         asyncio.run(lock.acquire())
         with self.assertRaises(asyncio.TimeoutError):
             asyncio.run(asyncio.wait_for(lock.lost.wait(), 0.01))
-        cluster.force("orders", "")
+        cluster.force_release("orders", "")
         asyncio.run(wait())
         asyncio.run(wait())
 
-    def test_an_event_loop_that_is_not_of_asyncio_is_told(self):
+    def test_non_asyncio_event_loop_is_rejected(self):
         with self.assertRaisesRegex(RuntimeError, "With trio, use Locks in trio.to_thread.run_sync"):
             AsyncLocks("127.0.0.1:7402").lock("orders").__aenter__().send(None)
 
 
-class Copies(unittest.TestCase):
+class PicklingTest(unittest.TestCase):
     """Process pools send what they are given as a copy."""
 
     def setUp(self):
-        self.node = Node(Cluster())
+        self.node = FakeNode(FakeCluster())
         self.addCleanup(self.node.stop)
 
-    def test_locks_can_be_sent_to_other_processes_before_and_after_their_use(self):
+    def test_client_can_be_pickled_before_and_after_use(self):
         locks = Locks([self.node.address, "https://localhost:1"], namespace="billing", ttl=7)
         for is_used in False, True:
             if is_used:
                 locks.lock("orders", timeout=5).acquire()
-            for made in pickle.loads(pickle.dumps(locks)), copy.deepcopy(locks):
+            for clone in pickle.loads(pickle.dumps(locks)), copy.deepcopy(locks):
                 with self.subTest(is_used=is_used):
-                    self.assertEqual(list(map(str, made._nodes)), [f"http://{self.node.address}", "https://localhost:1"])
-                    self.assertEqual((made._namespace, made.ttl), ("billing", 7))
+                    self.assertEqual(list(map(str, clone._nodes)), [f"http://{self.node.address}", "https://localhost:1"])
+                    self.assertEqual((clone._namespace, clone.ttl), ("billing", 7))
 
-    def test_a_used_lock_is_sent_as_its_description(self):
+    def test_lock_can_be_pickled_only_while_not_held(self):
         locks = Locks(self.node.address)
         lock = locks.lock("orders", shared("prices"), timeout=0)
         with lock:
             self.assertRaisesRegex(TypeError, "orders, prices: a held lock cannot be pickled", pickle.dumps, lock)
-        sent = pickle.loads(pickle.dumps(lock))
-        with sent:
-            self.assertEqual(list(sent.tokens), ["orders", "prices"])
+        clone = pickle.loads(pickle.dumps(lock))
+        with clone:
+            self.assertEqual(list(clone.tokens), ["orders", "prices"])
 
 
 if __name__ == "__main__":

@@ -7,10 +7,10 @@ import ssl
 from typing import Mapping, Sequence
 
 from ._cluster import Cluster
-from ._core import FAILED, LOST, REFUSED, Core
+from ._state_machine import FAILED, LOST, REFUSED, StateMachine
 from .errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
 
-LOSSES = {
+LOSS_MESSAGES = {
     "expired": "the lease was not renewed in time",
     "forced": "force-released",
     "cancelled": "the request was cancelled",
@@ -23,13 +23,13 @@ LOSSES = {
 OWNERS_MAX = 3
 
 
-def trouble_of(core: Core, cluster: Cluster, first: int) -> str:
+def describe_failure(machine: StateMachine, cluster: Cluster, node_offset: int) -> str:
     """The most telling failure since a node last responded, with the node's address."""
-    node, problem = core.trouble
-    return f"{cluster.nodes[(first + node) % len(cluster.nodes)]}: {problem}" if problem else ""
+    node, problem = machine.failure
+    return f"{cluster.nodes[(node_offset + node) % len(cluster.nodes)]}: {problem}" if problem else ""
 
 
-def describe(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     """What is wrong with a node, and the way out where there is one."""
     if isinstance(error, ConnectionRefusedError):
         return "connection refused: is the node running? (set LEASEHOLD_HTTP to use another, or start one with `leasehold dev`)"
@@ -42,60 +42,60 @@ def describe(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-def owners_of(lock: Mapping[str, object]) -> str:
+def format_owners(lock: Mapping[str, object]) -> str:
     """The holders in a response. Empty if there are none."""
     owners = [str(holder.get("owner")) for holder in _objects(lock.get("holders"))]
     return ", ".join(owners[:OWNERS_MAX]) + (" and others" if len(owners) > OWNERS_MAX else "")
 
 
-def error_of(core: Core, state: str, locks: Sequence[str], cluster: Cluster, first: int) -> LeaseholdError:
+def hold_error(machine: StateMachine, state: str, locks: Sequence[str], cluster: Cluster, node_offset: int) -> LeaseholdError:
     """The error for the end of a hold, which the core may not have heard of yet."""
-    reason = core.reason or ("expired" if state == LOST else "released")
+    reason = machine.reason or ("expired" if state == LOST else "released")
     names = ", ".join(locks)
-    trouble = trouble_of(core, cluster, first)
+    failure = describe_failure(machine, cluster, node_offset)
     if state == LOST:
-        why = LOSSES.get(reason, reason)
+        cause = LOSS_MESSAGES.get(reason, reason)
         if reason == "expired":
-            why += f" ({trouble or 'this process may have been paused, or its machine suspended'})"
-        note = core.answer.get("note")
-        return lost(locks, reason, why, str(note) if note else None)
+            cause += f" ({failure or 'this process may have been paused, or its machine suspended'})"
+        note = machine.response.get("note")
+        return lock_lost(locks, reason, cause, str(note) if note else None)
     if state == FAILED and reason == "unreachable":
-        return Unavailable(f"cannot acquire {names}: no node is available ({trouble or 'request timed out'})")
+        return Unavailable(f"cannot acquire {names}: no node is available ({failure or 'request timed out'})")
     if state == FAILED:
-        return Refused(f"{names}: {core.answer.get('message') or reason} ({reason})", reason)
+        return Refused(f"{names}: {machine.response.get('message') or reason} ({reason})", reason)
     if state == REFUSED:
-        return NotAcquired(_refusal(core, names), reason, core.answer)
-    if core.tokens:
-        return lost(locks, reason)
+        return NotAcquired(_describe_denial(machine, names), reason, machine.response)
+    if machine.tokens:
+        return lock_lost(locks, reason)
     return NotAcquired(f"cancelled the wait for {names}", reason)
 
 
-def lost(locks: Sequence[str], reason: str, why: str = "", note: "str | None" = None) -> LockLost:
-    return LockLost(f"lost {', '.join(locks)}: {why or LOSSES[reason]}" + (f' ("{note}")' if note else ""), reason, note)
+def lock_lost(locks: Sequence[str], reason: str, cause: str = "", note: "str | None" = None) -> LockLost:
+    return LockLost(f"lost {', '.join(locks)}: {cause or LOSS_MESSAGES[reason]}" + (f' ("{note}")' if note else ""), reason, note)
 
 
-def _refusal(core: Core, names: str) -> str:
-    answer = core.answer
-    if core.reason == "deadlock":
-        return f"waiting for {names} would deadlock: {', '.join(map(_step, _objects(answer.get('cycle'))))}"
-    if core.reason == "timeout":
-        ahead = answer.get("ahead")
+def _describe_denial(machine: StateMachine, names: str) -> str:
+    response = machine.response
+    if machine.reason == "deadlock":
+        return f"waiting for {names} would deadlock: {', '.join(map(_describe_cycle_step, _objects(response.get('cycle'))))}"
+    if machine.reason == "timeout":
+        ahead = response.get("ahead")
         return f"timed out waiting for {names}" + (f"; {ahead} ahead in the queue" if ahead else "")
-    name = answer.get("name") or names
-    owners = owners_of(answer)
+    name = response.get("name") or names
+    owners = format_owners(response)
     if owners:
         return f"{name} is held by {owners}"
-    delay = answer.get("delay_left_ms")
+    delay = response.get("delay_left_ms")
     if isinstance(delay, (int, float)) and delay > 0:
         return f"{name} cannot be acquired for another {delay / 1000:.0f} s (lock delay)"
     return f"{name} is not available: other clients are queued for it"
 
 
-def _step(step: Mapping[str, object]) -> str:
+def _describe_cycle_step(step: Mapping[str, object]) -> str:
     """A party of a deadlock. Its actor is the thread or task behind the name of its process."""
     actor = str(step.get("actor") or "").rpartition("/")[2]
     return f"{step.get('owner')}{' in ' + actor if actor else ''} waits for {step.get('waits_for')}"
 
 
-def _objects(listed: object) -> Sequence[Mapping[str, object]]:
-    return [item for item in listed if isinstance(item, dict)] if isinstance(listed, list) else []
+def _objects(value: object) -> Sequence[Mapping[str, object]]:
+    return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []

@@ -7,58 +7,58 @@ import unittest
 from types import SimpleNamespace
 from unittest import mock
 
-from fake import Cluster, Node
+from fake import FakeCluster, FakeNode
 from leasehold_client import AsyncLocks, Locks, NotAcquired
 
 
-class Actors(unittest.TestCase):
+class DeadlockTest(unittest.TestCase):
     def setUp(self):
-        self.cluster = Cluster()
-        self.node = Node(self.cluster)
+        self.cluster = FakeCluster()
+        self.node = FakeNode(self.cluster)
         self.addCleanup(self.node.stop)
         self.locks = Locks(self.node.address)
 
     def actors(self):
-        return [body["actor"] for body in self.cluster.sends() if body["send"] == 1]
+        return [body["actor"] for body in self.cluster.request_bodies() if body["send"] == 1]
 
-    def test_the_same_lock_twice_in_one_thread_is_a_deadlock(self):
+    def test_nested_lock_in_one_thread_is_a_deadlock(self):
         with self.locks.lock("orders"):
             with self.assertRaisesRegex(NotAcquired, "would deadlock: .*:[0-9]+ in thread-[0-9]+ waits for orders$") as caught:
                 self.locks.lock("orders").__enter__()
         self.assertEqual(caught.exception.reason, "deadlock")
 
-    def test_a_deadlock_is_told_also_after_a_wait_that_ran_out(self):
+    def test_deadlock_is_detected_after_an_earlier_wait_timed_out(self):
         has_b, may_wait = threading.Event(), threading.Event()
 
-        def other():
+        def lock_b_then_a():
             with self.locks.lock("b"):
                 has_b.set()
                 may_wait.wait()
                 with self.locks.lock("a"):
                     pass
 
-        thread = threading.Thread(target=other)
+        thread = threading.Thread(target=lock_b_then_a)
         with self.locks.lock("a"):
             thread.start()
             has_b.wait()
             with self.assertRaisesRegex(NotAcquired, "timed out waiting for"):
                 self.locks.lock("b", timeout=0.5).__enter__()
-            self.cluster.until(lambda: self.cluster.sends("/v1/release"))
+            self.cluster.wait_until(lambda: self.cluster.request_bodies("/v1/release"))
             may_wait.set()
-            self.cluster.until(lambda: any(body["locks"] == ["a"] and body["send"] == 2 for body in self.cluster.sends()))
+            self.cluster.wait_until(lambda: any(body["locks"] == ["a"] and body["send"] == 2 for body in self.cluster.request_bodies()))
             with self.assertRaisesRegex(NotAcquired, "waits for b, .* waits for a"):
                 self.locks.lock("b").__enter__()
         thread.join()
 
-    def test_a_lock_that_is_not_taken_back_yet_is_no_deadlock(self):
+    def test_unconfirmed_release_does_not_cause_a_false_deadlock(self):
         with mock.patch("leasehold_client._sync.RELEASE_S_MAX", 0.01), self.locks.lock("orders"):
-            self.node.mood = "keeps"
+            self.node.mode = "fail_releases"
 
-        def mend():
-            self.cluster.until(lambda: len(self.cluster.holds) == 2)
-            self.node.mood = "well"
+        def recover():
+            self.cluster.wait_until(lambda: len(self.cluster.holds) == 2)
+            self.node.mode = "healthy"
 
-        threading.Thread(target=mend).start()
+        threading.Thread(target=recover).start()
         with self.locks.lock("orders") as lock:
             self.assertEqual(lock.token, 1002)
         with self.locks.lock("orders"):
@@ -67,7 +67,7 @@ class Actors(unittest.TestCase):
         self.assertNotEqual(first, second)
         self.assertEqual(second, third)
 
-    def test_a_task_goes_on_under_a_new_name_after_a_cancelled_wait(self):
+    def test_task_gets_a_new_actor_name_after_a_cancelled_wait(self):
         async def work():
             locks = AsyncLocks(self.node.address)
             try:
@@ -80,17 +80,17 @@ class Actors(unittest.TestCase):
 
         async def cancel():
             task = asyncio.create_task(work())
-            await asyncio.to_thread(self.cluster.until, lambda: len(self.cluster.holds) == 2)
-            self.node.mood = "keeps"
+            await asyncio.to_thread(self.cluster.wait_until, lambda: len(self.cluster.holds) == 2)
+            self.node.mode = "fail_releases"
             task.cancel()
             await task
 
         with self.locks.lock("orders"):
             asyncio.run(cancel())
-            self.node.mood = "well"
+            self.node.mode = "healthy"
         self.assertEqual(len(set(self.actors())), 3)
 
-    def test_greenlets_of_one_thread_are_told_apart(self):
+    def test_greenlets_in_one_thread_are_separate_actors(self):
         greenlets = [threading.Thread(), threading.Thread()]  # anything
         with mock.patch.dict(sys.modules, greenlet=SimpleNamespace(getcurrent=lambda: greenlets[0])):
             with self.locks.lock("a"):

@@ -13,62 +13,62 @@ from contextlib import suppress
 from functools import partial
 from unittest import mock
 
-from fake import Cluster, Node
+from fake import FakeCluster, FakeNode
 from leasehold_client import AsyncLocks, LockLost, Locks, NotAcquired, Unavailable
-from leasehold_client._core import Core
+from leasehold_client._state_machine import StateMachine
 from leasehold_client._engine import engine
 
 
-def machine_sleeps(seconds):
+def simulate_suspend(seconds):
     """So long as the clock that goes on during sleep says."""
-    present, before = engine(), engine().now
-    present.now = lambda: before() + seconds * 1000
+    current_engine, before = engine(), engine().now
+    current_engine.now = lambda: before() + seconds * 1000
 
 
-class ThreeNodes(unittest.TestCase):
+class ThreeNodeTestCase(unittest.TestCase):
     def setUp(self):
-        self.cluster = Cluster()
-        self.nodes = [Node(self.cluster) for _ in range(3)]
+        self.cluster = FakeCluster()
+        self.nodes = [FakeNode(self.cluster) for _ in range(3)]
         for node in self.nodes:
             self.addCleanup(node.stop)
         self.locks = Locks([node.address for node in self.nodes])
 
-    def node_of(self, number):
+    def node_for_request(self, number):
         """The node that was asked by this request."""
-        return next(node for node in self.nodes if node.port == self.cluster.asked[number][0])
+        return next(node for node in self.nodes if node.port == self.cluster.requests[number][0])
 
 
-class Nodes(ThreeNodes):
-    def test_a_lock_is_kept_while_its_node_is_killed(self):
+class NodeFailureTest(ThreeNodeTestCase):
+    def test_lock_survives_a_node_crash(self):
         with self.locks.lock("orders", ttl=6) as lock:
-            self.node_of(0).stop()
-            self.cluster.until(lambda: len({port for port, _, _ in self.cluster.asked}) > 1)
+            self.node_for_request(0).stop()
+            self.cluster.wait_until(lambda: len({port for port, _, _ in self.cluster.requests}) > 1)
             lock.check()
 
-    def test_a_lock_is_kept_while_its_node_hangs(self):
+    def test_lock_survives_a_hung_node(self):
         with self.locks.lock("orders", ttl=6) as lock:
-            self.node_of(0).mood = "hangs"
-            self.cluster.until(lambda: len({port for port, _, _ in self.cluster.asked}) > 1)
+            self.node_for_request(0).mode = "hang"
+            self.cluster.wait_until(lambda: len({port for port, _, _ in self.cluster.requests}) > 1)
             lock.check()
 
-    def test_a_node_that_hangs_does_not_keep_a_lock_from_its_user(self):
+    def test_acquire_fails_over_from_a_hung_node(self):
         with self.locks.lock("orders"):
-            first = self.node_of(0)
-        first.mood = "hangs"  # new holds begin there
+            first = self.node_for_request(0)
+        first.mode = "hang"  # new holds begin there
         with self.locks.lock("orders", ttl=6) as lock:
             self.assertEqual(lock.token, 1002)
 
-    def test_every_node_is_gone(self):
+    def test_lock_expires_when_all_nodes_are_down(self):
         with self.assertRaisesRegex(LockLost, "the lease was not renewed in time"):
             with self.locks.lock("orders") as lock:
                 for node in self.nodes:
                     node.stop()
                 lock.check()
-                machine_sleeps(31)
+                simulate_suspend(31)
                 self.assertRaises(LockLost, lock.check)
                 self.assertTrue(lock.lost.is_set())
 
-    def test_no_node_was_ever_there(self):
+    def test_acquire_raises_unavailable_when_all_nodes_are_down(self):
         for node in self.nodes:
             node.stop()
         with self.assertRaisesRegex(
@@ -76,71 +76,71 @@ class Nodes(ThreeNodes):
         ):
             self.locks.lock("orders", timeout=0.2).acquire()
 
-    def test_a_try_gives_up_soon_if_no_node_answers(self):
+    def test_try_lock_times_out_when_all_nodes_hang(self):
         for node in self.nodes:
-            node.mood = "hangs"
-        told = []
+            node.mode = "hang"
+        errors = []
 
         def work():
             try:
                 self.locks.lock("orders", timeout=0).acquire()
             except Unavailable as error:
-                told.append(error)
+                errors.append(error)
 
-        with mock.patch("leasehold_client._core.UNREACHABLE", math.inf):
+        with mock.patch("leasehold_client._state_machine.UNREACHABLE_MS", math.inf):
             thread = threading.Thread(target=work, daemon=True)
             thread.start()
             thread.join(30)
-        self.assertRegex(str(told), "no node is available .*request timed out")
+        self.assertRegex(str(errors), "no node is available .*request timed out")
 
-    def test_what_a_node_says_is_told_before_what_is_wrong_with_the_others(self):
+    def test_node_error_is_reported_in_preference_to_connection_errors(self):
         with self.locks.lock("orders"):
-            first = self.node_of(0)
-        first.mood = (503, '{"reason": "NO_LEADER", "message": "no majority"}')
+            first = self.node_for_request(0)
+        first.mode = (503, '{"reason": "NO_LEADER", "message": "no majority"}')
         for node in self.nodes:
             if node is not first:
                 node.stop()
         with self.assertRaisesRegex(Unavailable, f"{first.address}: no majority"):
             self.locks.lock("orders", timeout=0.2).acquire()
 
-    def test_what_a_node_says_late_is_told_too(self):
-        core = Core({"id": "1"}, nodes=2, ttl=30_000, wait=True, timeout=None, now=0)
-        first, second = core.next(0), core.next(3_000)
-        core.failed(second.number, "nothing listens there", 3_000)
-        self.assertEqual(core.trouble, (0, "request timed out"))
-        core.answered(first.number, 503, {"reason": "NO_LEADER", "message": "no majority"}, 5_000)
-        self.assertEqual(core.trouble, (0, "no majority (HTTP 503)"))
+    def test_late_node_error_replaces_a_timeout_as_the_reported_failure(self):
+        machine = StateMachine({"id": "1"}, nodes=2, ttl=30_000, wait=True, timeout=None, now=0)
+        first, second = machine.next_request(0), machine.next_request(3_000)
+        machine.on_failure(second.number, "nothing listens there", 3_000)
+        self.assertEqual(machine.failure, (0, "request timed out"))
+        machine.on_response(first.number, 503, {"reason": "NO_LEADER", "message": "no majority"}, 5_000)
+        self.assertEqual(machine.failure, (0, "no majority (HTTP 503)"))
 
-    def test_a_node_without_a_leader_and_a_proxy_with_a_page_are_passed_over(self):
+    def test_acquire_skips_a_leaderless_node_and_a_proxy_login_page(self):
         with self.locks.lock("orders"):
-            first = self.node_of(0)
+            first = self.node_for_request(0)
         second = self.nodes[(self.nodes.index(first) + 1) % 3]
-        first.mood = (503, '{"reason": "NO_LEADER", "message": "node 2 is silent"}')
-        second.mood = (200, "<html>Please log in</html>")
+        first.mode = (503, '{"reason": "NO_LEADER", "message": "node 2 is silent"}')
+        second.mode = (200, "<html>Please log in</html>")
         with self.locks.lock("orders") as lock:
             self.assertEqual(lock.token, 1002)
 
-    def test_a_port_that_does_not_speak_http_is_named(self):
-        with Other(b"\x00\x00\x06\x04\x00\x00\x00\x00\x00\r\n\r\n") as address:
+    def test_non_http_port_is_reported(self):
+        with CannedResponseServer(b"\x00\x00\x06\x04\x00\x00\x00\x00\x00\r\n\r\n") as address:
             with self.assertRaisesRegex(Unavailable, "is not HTTP/1.1 .the default HTTP port"):
                 Locks(address).lock("orders", timeout=0.5).acquire()
 
-    def test_answers_are_read_as_proxies_send_them(self):
+    def test_chunked_interim_and_http_1_0_responses_are_parsed(self):
         body = b'{"state": "refused", "reason": "held", "name": "a", "holders": [{"owner": "bob"}]}'
-        for answer in [
+        for response in [
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1;x=y\r\n{\r\n%x\r\n%s\r\n0\r\nX: y\r\n\r\n" % (len(body) - 1, body[1:]),
             b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body),
             b"HTTP/1.0 200 OK\r\n\r\n" + body,
         ]:
-            with self.subTest(answer), Other(answer) as address, self.assertRaisesRegex(NotAcquired, "a is held by bob"):
+            with self.subTest(response), CannedResponseServer(response) as address, self.assertRaisesRegex(NotAcquired, "a is held by bob"):
                 Locks(address).lock("a", timeout=0).__enter__()
 
 
-class Other:
+class CannedResponseServer:
     """Something else that listens, and says this to everybody."""
 
-    def __init__(self, words):
-        self.words = words
+    def __init__(self, response):
+        self.response = response
 
     def __enter__(self):
         self.listener = socket.create_server(("127.0.0.1", 0))
@@ -155,14 +155,14 @@ class Other:
                 return
             with connection, suppress(OSError):
                 connection.recv(65_536)
-                connection.sendall(self.words)
+                connection.sendall(self.response)
 
     def __exit__(self, *_error):
         self.listener.close()
 
 
-class Proxies(ThreeNodes):
-    def test_connections_that_were_cut_while_idle_do_no_harm(self):
+class ProxyTest(ThreeNodeTestCase):
+    def test_acquire_succeeds_after_idle_connections_are_closed(self):
         for token in range(1001, 1005):
             with self.locks.lock("orders") as lock:
                 self.assertEqual(lock.token, token)
@@ -173,48 +173,48 @@ class Proxies(ThreeNodes):
                     except OSError:
                         pass  # cut before
 
-    def test_a_proxy_that_lets_no_request_wait_does_not_end_a_lock(self):
+    def test_lock_survives_gateway_timeouts(self):
         """It answers 504 to each request that a node keeps back, and its own answers are in HTML."""
         lock = self.locks.lock("orders", ttl=6)
         lock.acquire()
-        before = len(self.cluster.asked)
+        before = len(self.cluster.requests)
         for node in self.nodes:
-            node.mood = (504, "<html>Gateway Time-out</html>")
-        self.cluster.until(lambda: len(self.cluster.asked) >= before + 4)
+            node.mode = (504, "<html>Gateway Time-out</html>")
+        self.cluster.wait_until(lambda: len(self.cluster.requests) >= before + 4)
         for node in self.nodes:
-            node.mood = "well"
+            node.mode = "healthy"
         lock.release()
 
 
-class Machine(ThreeNodes):
-    def test_who_slept_with_a_lock_hears_of_the_loss_without_asking(self):
+class SuspendAndExitTest(ThreeNodeTestCase):
+    def test_lost_event_is_set_after_a_suspend(self):
         lock = self.locks.lock("orders")
         lock.acquire()
-        machine_sleeps(3600)
+        simulate_suspend(3600)
         self.assertTrue(lock.lost.wait(30))
         self.assertRaises(LockLost, lock.release)
 
-    def test_ctrl_c_ends_a_wait_and_takes_it_back(self):
+    def test_sigint_cancels_a_wait_and_sends_a_release(self):
         # A shell makes programs in its background ignore the signal.
         before = signal.signal(signal.SIGINT, signal.default_int_handler)
         self.addCleanup(signal.signal, signal.SIGINT, before)
         with self.locks.lock("orders"):
 
-            def press():
-                self.cluster.until(lambda: len(self.cluster.holds) == 2)
+            def send_sigint():
+                self.cluster.wait_until(lambda: len(self.cluster.holds) == 2)
                 os.kill(os.getpid(), signal.SIGINT)
 
-            threading.Thread(target=press).start()
+            threading.Thread(target=send_sigint).start()
             with self.assertRaises(KeyboardInterrupt):
                 self.locks.lock("orders").acquire()
-            self.cluster.until(lambda: self.cluster.sends("/v1/release"))
+            self.cluster.wait_until(lambda: self.cluster.request_bodies("/v1/release"))
 
-    def test_a_program_that_ends_gives_its_locks_back(self):
+    def test_locks_are_released_at_exit(self):
         program = "import sys; from leasehold_client import Locks; Locks(sys.argv[1]).lock('orders').acquire()"
         subprocess.run([sys.executable, "-c", program, self.nodes[0].address], check=True, timeout=60)
         self.assertIsNone(self.cluster.holder("orders"))
 
-    def test_a_lock_that_is_wanted_too_late_at_the_end_of_a_program_is_refused(self):
+    def test_acquire_after_the_exit_handler_is_rejected(self):
         program = """
 import atexit, sys
 atexit.register(lambda: Locks(sys.argv[1]).lock('orders', timeout=3).acquire())
@@ -222,22 +222,22 @@ from leasehold_client import Locks
 Locks(sys.argv[1]).lock('orders').acquire()
 """
         command = [sys.executable, "-c", program, self.nodes[0].address]
-        said = subprocess.run(command, timeout=60, stderr=subprocess.PIPE, text=True).stderr
-        self.assertIn("atexit handlers that need a lock after importing leasehold_client", said)
+        stderr_text = subprocess.run(command, timeout=60, stderr=subprocess.PIPE, text=True).stderr
+        self.assertIn("atexit handlers that need a lock after importing leasehold_client", stderr_text)
         self.assertIsNone(self.cluster.holder("orders"))
 
 
-class Asyncio(unittest.IsolatedAsyncioTestCase):
+class AsyncioFailureTest(unittest.IsolatedAsyncioTestCase):
     def setUp(self):
-        self.cluster = Cluster()
-        self.node = Node(self.cluster)
+        self.cluster = FakeCluster()
+        self.node = FakeNode(self.cluster)
         self.addCleanup(self.node.stop)
         self.locks = AsyncLocks(self.node.address)
 
-    async def reached(self, condition):
-        await asyncio.to_thread(self.cluster.until, condition)
+    async def wait_until(self, condition):
+        await asyncio.to_thread(self.cluster.wait_until, condition)
 
-    async def test_a_cancelled_holder_gives_the_lock_back(self):
+    async def test_cancelling_the_holder_releases_the_lock(self):
         entered = asyncio.Event()
 
         async def work():
@@ -252,45 +252,45 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             await task
         self.assertIsNone(self.cluster.holder("orders"))
 
-    async def test_a_cancelled_wait_is_taken_back(self):
+    async def test_cancelling_a_waiter_removes_it_from_the_queue(self):
         async with self.locks.lock("orders"):
             task = asyncio.create_task(self.locks.lock("orders").acquire())
-            await self.reached(lambda: len(self.cluster.holds) == 2)
+            await self.wait_until(lambda: len(self.cluster.holds) == 2)
             task.cancel()
             with self.assertRaises(asyncio.CancelledError):
                 await task
-            await self.reached(lambda: self.cluster.sends("/v1/release"))
+            await self.wait_until(lambda: self.cluster.request_bodies("/v1/release"))
         async with self.locks.lock("orders", timeout=0) as lock:
             self.assertEqual(lock.token, 1002)
 
-    async def test_a_wait_that_is_cancelled_before_any_answer_takes_nothing(self):
-        self.node.mood = "hangs"
+    async def test_cancelling_before_the_first_response_leaves_no_lock_held(self):
+        self.node.mode = "hang"
         task = asyncio.create_task(self.locks.lock("orders").acquire())
-        await self.reached(lambda: self.cluster.asked)
+        await self.wait_until(lambda: self.cluster.requests)
         task.cancel()
         with self.assertRaises(asyncio.CancelledError):
             await task
-        self.node.mood = "well"
-        await self.reached(lambda: self.cluster.sends("/v1/release"))
-        await self.reached(lambda: not self.cluster.holder("orders"))
+        self.node.mode = "healthy"
+        await self.wait_until(lambda: self.cluster.request_bodies("/v1/release"))
+        await self.wait_until(lambda: not self.cluster.holder("orders"))
 
-    async def test_a_lock_is_kept_while_the_event_loop_is_blocked(self):
+    async def test_lock_is_renewed_while_the_event_loop_is_blocked(self):
         asyncio.get_running_loop().set_debug(False)  # it would complain
         async with self.locks.lock("orders", ttl=6) as lock:
-            self.cluster.until(lambda: len(self.cluster.sends()) == 3)  # blocks this loop
+            self.cluster.wait_until(lambda: len(self.cluster.request_bodies()) == 3)  # blocks this loop
             lock.check()
 
-    async def test_an_event_loop_that_was_frozen_for_too_long_finds_its_lock_lost(self):
+    async def test_lock_is_lost_after_a_suspend_longer_than_the_ttl(self):
         with self.assertRaises(LockLost):
             async with self.locks.lock("orders") as lock:
-                machine_sleeps(31)
+                simulate_suspend(31)
                 self.assertRaises(LockLost, lock.check)
                 await lock.lost.wait()
 
 
 @unittest.skipUnless(hasattr(os, "fork"), "this system does not fork")
-class Fork(ThreeNodes):
-    def child(self, work):
+class ForkTest(ThreeNodeTestCase):
+    def run_in_child(self, work):
         """Runs this in a forked child, and returns its exit code. 0: it did not fail."""
         process = os.fork()
         if process == 0:
@@ -302,7 +302,7 @@ class Fork(ThreeNodes):
                 os._exit(code)
         return os.waitstatus_to_exitcode(os.waitpid(process, 0)[1])
 
-    def test_a_lock_belongs_to_the_process_that_took_it(self):
+    def test_parent_keeps_the_lock_and_child_sees_it_as_lost(self):
         with self.locks.lock("orders") as lock:
 
             def child():
@@ -313,17 +313,17 @@ class Fork(ThreeNodes):
                 with self.locks.lock("invoices"):
                     pass
 
-            self.assertEqual(self.child(child), 0)
+            self.assertEqual(self.run_in_child(child), 0)
             lock.check()
             self.assertFalse(lock.lost.is_set())
             self.assertEqual(self.cluster.holder("orders")["token"], lock.token)
 
-    def test_a_child_that_leaves_the_block_of_its_parent_hears_of_the_loss(self):
+    def test_child_leaving_an_inherited_with_block_raises_lock_lost(self):
         with self.locks.lock("orders") as lock:
             leave = partial(lock.__exit__, None, None, None)
-            self.assertEqual(self.child(lambda: self.assertRaisesRegex(LockLost, "this process was forked", leave)), 0)
+            self.assertEqual(self.run_in_child(lambda: self.assertRaisesRegex(LockLost, "this process was forked", leave)), 0)
 
-    def test_children_that_are_forked_while_others_take_locks_do_not_hang(self):
+    def test_fork_during_concurrent_acquires_does_not_hang_the_child(self):
         stopped = threading.Event()
 
         def work(name):
@@ -336,8 +336,8 @@ class Fork(ThreeNodes):
             thread.start()
         try:
             for _ in range(10):
-                self.assertEqual(self.child(lambda: self.locks.lock("orders").acquire()), 0)
-                self.cluster.force("orders", "its process has gone")
+                self.assertEqual(self.run_in_child(lambda: self.locks.lock("orders").acquire()), 0)
+                self.cluster.force_release("orders", "its process has gone")
         finally:
             stopped.set()
             for thread in threads:

@@ -8,30 +8,30 @@ from typing import List, Optional, Tuple
 
 from ._dialer import Dialer, Stream
 from ._http import read_response, request_head
-from ._slots import Slots
-from ._token import Token
+from ._semaphore import FifoSemaphore
+from ._token import AccessToken
 
-IDLE_MAX = 16
+IDLE_CONNECTIONS_MAX = 16
 # Firewalls drop idle connections silently. This is below all their common timeouts.
 IDLE_S_MAX = 15.0
 # Concurrent requests, not counting long polls.
-SHORT_MAX = 50
+SHORT_REQUESTS_MAX = 50
 
 
-class Plain:
-    def __init__(self, dialer: Dialer, token: Token) -> None:
+class HttpPool:
+    def __init__(self, dialer: Dialer, token: AccessToken) -> None:
         self._dialer, self._token = dialer, token
         self._loop = asyncio.get_running_loop()
         self._idle: List[Tuple[float, Stream]] = []
         """With the time of their last use, oldest first."""
-        self._expiry: Optional[asyncio.TimerHandle] = None
-        self._short = Slots(SHORT_MAX)
+        self._expiry_timer: Optional[asyncio.TimerHandle] = None
+        self._short_requests = FifoSemaphore(SHORT_REQUESTS_MAX)
 
     async def post(self, path: str, body: bytes, *, is_long_poll: bool) -> Tuple[int, object]:
         """Returns the status and the JSON, which is None if the body is not JSON."""
         if is_long_poll:
             return await self._post(path, body)
-        async with self._short:
+        async with self._short_requests:
             return await self._post(path, body)
 
     def close_idle(self) -> None:
@@ -43,7 +43,7 @@ class Plain:
         while True:
             token = self._token.value
             status, text = await self._send(request_head("POST", self._dialer.node, path, token, headers) + body)
-            if status != 401 or not self._token.replace(token):
+            if status != 401 or not self._token.reload(token):
                 break
         try:
             return status, json.loads(text)
@@ -70,9 +70,9 @@ class Plain:
         except BaseException:
             writer.transport.abort()
             raise
-        if is_reusable and len(self._idle) < IDLE_MAX:
+        if is_reusable and len(self._idle) < IDLE_CONNECTIONS_MAX:
             self._idle.append((self._loop.time(), stream))
-            self._expiry = self._expiry or self._loop.call_later(IDLE_S_MAX, self._expire)
+            self._expiry_timer = self._expiry_timer or self._loop.call_later(IDLE_S_MAX, self._expire)
         else:
             writer.close()
         return status, text
@@ -80,4 +80,4 @@ class Plain:
     def _expire(self) -> None:
         while self._idle and self._loop.time() - self._idle[0][0] >= IDLE_S_MAX:
             self._idle.pop(0)[1][1].close()
-        self._expiry = self._loop.call_at(self._idle[0][0] + IDLE_S_MAX, self._expire) if self._idle else None
+        self._expiry_timer = self._loop.call_at(self._idle[0][0] + IDLE_S_MAX, self._expire) if self._idle else None

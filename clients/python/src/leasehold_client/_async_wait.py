@@ -10,10 +10,10 @@ from ._latch import Latch
 from ._mailbox import Mailbox
 from ._timers import Timers
 
-_this_thread = threading.local()
+_thread_local = threading.local()
 
 
-class _Wait:
+class _Waiter:
     __slots__ = ("future", "_mailbox")
 
     def __init__(self, mailbox: Mailbox) -> None:
@@ -31,19 +31,19 @@ class _Wait:
         self.finish()
 
 
-async def until_set(latch: Latch, timeout: Optional[float] = None) -> None:
+async def wait_until_set(latch: Latch, timeout: Optional[float] = None) -> None:
     """Returns once the latch is set, or after `timeout` seconds."""
     loop = asyncio.get_running_loop()
-    cached: Optional[Tuple[Mailbox, Timers]] = getattr(_this_thread, "cached", None)
+    cached: Optional[Tuple[Mailbox, Timers]] = getattr(_thread_local, "cached", None)
     if cached is None or cached[0].loop is not loop:
-        cached = _this_thread.cached = Mailbox(loop), Timers(loop)
+        cached = _thread_local.cached = Mailbox(loop), Timers(loop)
     mailbox, timers = cached
-    wait = _Wait(mailbox)
-    latch.then(wait)
-    bucket = None if timeout is None else timers.add((loop.time() + timeout) * 1000, wait)
+    waiter = _Waiter(mailbox)
+    latch.add_callback(waiter)
+    bucket = None if timeout is None else timers.add((loop.time() + timeout) * 1000, waiter)
     try:
-        await wait.future
+        await waiter.future
     finally:
-        latch.forget(wait)
+        latch.remove_callback(waiter)
         if bucket:
-            bucket.pop(wait, None)
+            bucket.pop(waiter, None)

@@ -10,16 +10,16 @@ from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Seque
 
 from ._actor import Actor
 from ._cluster import Cluster
-from ._core import HELD, LOST, WAITING
 from ._engine import Engine, engine
-from ._keeper import Keeper
+from ._hold import Hold
 from ._latch import Latch
 from ._notices import log
-from ._settings import TokenFileError, check_token, nodes_of, setting, token_of
-from ._token import Token
+from ._settings import TokenFileError, check_token, load_nodes, load_token, setting
+from ._state_machine import HELD, LOST, WAITING
+from ._token import AccessToken
 from .errors import LeaseholdError, NotAcquired
 
-Kind = TypeVar("Kind", bound="Hold")
+LockType = TypeVar("LockType", bound="BaseLock")
 Name = Union[str, int]
 Named = Union[Name, Mapping[str, object]]
 """A lock name, or the result of `shared` or `permits`."""
@@ -27,7 +27,7 @@ Named = Union[Name, Mapping[str, object]]
 # Whoever gives a lock back waits for so long until a node has taken that. Then it goes on in the background.
 RELEASE_S_MAX = 3.0
 # How often a wait for `at_least` reads the clock, because timers stop while the machine is suspended.
-LOOK_S = 1.0
+CLOCK_CHECK_S = 1.0
 # A longer timeout is treated as none, because it may not fit a float.
 TIMEOUT_S_MAX = 10**12
 
@@ -42,7 +42,7 @@ def permits(name: Name, count: int = 1, *, limit: int) -> Named:
     return {"name": name, "permits": count, "limit": limit}
 
 
-class Connected:
+class BaseLocks:
     """Connection settings, and the defaults for all locks acquired with them."""
 
     _connection: Optional[Tuple[Engine, Cluster, Dict[str, object]]] = None
@@ -70,21 +70,21 @@ class Connected:
         self._read_settings()
         # Programs may load the variables from a file after this.
         self._is_early = not any(name.startswith("LEASEHOLD_") for name in os.environ)
-        self._owner, self.ttl = owner, _ttl(ttl)
+        self._owner, self.ttl = owner, _check_ttl(ttl)
 
     def _read_settings(self) -> None:
         nodes, namespace, token, tls_ca = self._given
         try:
-            self._token, self._has_token = token_of(token), True
+            self._token, self._has_token = load_token(token), True
         except TokenFileError:  # Each acquire reads the file again, and reports the error.
             self._token, self._has_token = "", False
         self._tls_ca = setting(tls_ca, "LEASEHOLD_TLS_CA")
-        self._nodes = nodes_of(nodes, self._tls_ca, self._token)
+        self._nodes = load_nodes(nodes, self._tls_ca, self._token)
         self._namespace = setting(namespace, "LEASEHOLD_NAMESPACE")
 
     def _read_token(self) -> str:
         """The token that counts now. Its file has a new one after a rotation."""
-        token = token_of(self._given[2])
+        token = load_token(self._given[2])
         check_token(token, self._nodes)
         return token
 
@@ -94,12 +94,12 @@ class Connected:
 
     def __setstate__(self, state: Mapping[str, Any]) -> None:
         vars(self).update(state)
-        self._nodes = nodes_of(state["_nodes"], self._tls_ca, self._token)
+        self._nodes = load_nodes(state["_nodes"], self._tls_ca, self._token)
 
     def cluster(self) -> Tuple[Engine, Cluster, Dict[str, object]]:
         """The connections of this process, and the request fields that all holds share."""
-        present, connection = engine(), self._connection
-        if connection and connection[0] is present:
+        current_engine, connection = engine(), self._connection
+        if connection and connection[0] is current_engine:
             return connection
         if self._is_early:
             self._read_settings()
@@ -107,35 +107,37 @@ class Connected:
         if not self._has_token:
             self._token, self._has_token = self._read_token(), True
         settings = (self._token, self._tls_ca, *map(str, self._nodes))
-        if settings not in present.clusters:
-            present.clusters.setdefault(settings, Cluster(self._nodes, Token(self._token, self._read_token), present.opened))
-        fields: Dict[str, object] = {"owner": self._owner or _owner()}
+        if settings not in current_engine.clusters:
+            current_engine.clusters.setdefault(
+                settings, Cluster(self._nodes, AccessToken(self._token, self._read_token), current_engine.track_socket)
+            )
+        fields: Dict[str, object] = {"owner": self._owner or _default_owner()}
         if self._namespace:
             fields["namespace"] = self._namespace
-        self._connection = connection = present, present.clusters[settings], fields
+        self._connection = connection = current_engine, current_engine.clusters[settings], fields
         return connection
 
     def _flush(self) -> Latch:
         """Returns a latch that is set once no earlier background release is pending."""
         done = Latch()
-        if self._connection is None or self._connection[0].is_left:
+        if self._connection is None or self._connection[0].is_inherited:
             done.set()
         else:
-            present, cluster, _ = self._connection
-            present.call(lambda: cluster.releases.flush(done))
+            current_engine, cluster, _ = self._connection
+            current_engine.call(lambda: cluster.releases.flush(done))
         return done
 
 
-class Hold:
+class BaseLock:
     """What a lock is for blocking users and for those of asyncio."""
 
-    _keeper: Optional[Keeper] = None
-    _is_block = False
+    _hold: Optional[Hold] = None
+    _is_with_block = False
     """Whether it was taken by `with`."""
 
     def __init__(
         self,
-        connected: Connected,
+        connected: BaseLocks,
         names: Sequence[Named],
         timeout: Optional[float],
         ttl: Optional[float],
@@ -150,21 +152,21 @@ class Hold:
             raise ValueError(f"at_least={at_least}: expected 0 or more seconds")
         if timeout is not None and not timeout >= 0:
             raise ValueError(f"timeout={timeout}: expected a number of seconds, 0 for a try-lock, or None to wait indefinitely")
-        self._connected, self._names = connected, list(map(_named, names))
-        self._timeout, self._ttl = timeout, _ttl(connected.ttl if ttl is None else ttl)
+        self._client, self._names = connected, list(map(_normalize_lock, names))
+        self._timeout, self._ttl = timeout, _check_ttl(connected.ttl if ttl is None else ttl)
         self._metadata, self._lock_delay, self._at_least = metadata, lock_delay, at_least
-        self._uses: List[Keeper] = []
+        self._holds: List[Hold] = []
 
     def __del__(self) -> None:
         """A signal handler can raise an error just before `with` gives the lock back. What `acquire` took is kept."""
-        if self._is_block and self._keeper and self._keeper.is_wanted:
-            self._keeper.release()
+        if self._is_with_block and self._hold and self._hold.is_in_use:
+            self._hold.release()
 
     def __reduce__(self) -> Tuple[object, ...]:
         """Other processes get the description, and take the lock by themselves."""
-        if self._keeper and self._keeper.state() in (WAITING, HELD):
+        if self._hold and self._hold.state() in (WAITING, HELD):
             raise TypeError(f"{self}: a held lock cannot be pickled; pass its token, or a lock that is not held")
-        return type(self), (self._connected, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
+        return type(self), (self._client, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
 
     @property
     def token(self) -> int:
@@ -174,7 +176,7 @@ class Hold:
     @property
     def tokens(self) -> Mapping[str, int]:
         """The fencing tokens of all the locks, by name."""
-        tokens = self._keeper.tokens if self._keeper else {}
+        tokens = self._hold.tokens if self._hold else {}
         if not tokens:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
         return tokens
@@ -182,103 +184,103 @@ class Hold:
     @property
     def left(self) -> float:
         """Seconds until the lease expires unless it is renewed. 0 once the lock is lost or released."""
-        return self._keeper.left() / 1000 if self._keeper else 0.0
+        return self._hold.remaining_ms() / 1000 if self._hold else 0.0
 
     def check(self) -> None:
         """Raises LockLost if the lock is no longer held. It only reads the clock, so it is cheap to call before every write."""
-        if self._keeper is None:
+        if self._hold is None:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
-        if self._keeper.state() != HELD:
-            raise self._keeper.error()
+        if self._hold.state() != HELD:
+            raise self._hold.error()
 
     def release_in_background(self) -> None:
         """Releases the lock without waiting for a node, or for `at_least`. Raises LockLost if the lock is already known to be lost.
 
         A later `release`, or the end of the `with` block, does nothing. This client's next acquire of the lock waits for the release.
         """
-        keeper = self._keeper
-        if keeper is None or keeper.is_in_background or keeper.is_left:
+        hold = self._hold
+        if hold is None or hold.is_background_release or hold.is_inherited:
             return
-        loss = keeper.error() if keeper.state() == LOST else None
-        keeper.release_in_background(self._at_least * 1000)
+        loss = hold.error() if hold.state() == LOST else None
+        hold.release_in_background(self._at_least * 1000)
         if loss:
             raise loss
 
-    def _left_to_keep(self, keeper: Keeper) -> float:
+    def _at_least_remaining(self, hold: Hold) -> float:
         """Seconds until `at_least` has passed. 0 if the lock is not held."""
-        return max(self._at_least - keeper.held_for() / 1000, 0.0) if self._at_least and keeper.state() == HELD else 0.0
+        return max(self._at_least - hold.held_ms() / 1000, 0.0) if self._at_least and hold.state() == HELD else 0.0
 
-    def _is_lost_after_work(self, keeper: Keeper) -> bool:
+    def _log_if_lost(self, hold: Hold) -> bool:
         """Logs a loss during the wait for `at_least`. It is no error, because the work was finished under the lock."""
-        if keeper.state() != LOST:
+        if hold.state() != LOST:
             return False
-        log.warning("at_least was cut short: %s", keeper.error())
+        log.warning("at_least was cut short: %s", hold.error())
         return True
 
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
         """An interrupt, an exit or a cancellation releases the lock at once."""
-        if self._at_least and self._keeper and not self._keeper.is_in_background and error and not isinstance(error, Exception):
-            self._keeper.release()
+        if self._at_least and self._hold and not self._hold.is_background_release and error and not isinstance(error, Exception):
+            self._hold.release()
 
-    def _check_process(self) -> None:
+    def _raise_if_forked(self) -> None:
         """A forked child gives nothing back, but must not take its block for one that had the lock."""
-        if self._keeper and self._keeper.is_left:
-            raise self._keeper.error()
+        if self._hold and self._hold.is_inherited:
+            raise self._hold.error()
 
-    def _again(self, kind: Type[Kind]) -> Kind:
+    def _copy_as(self, lock_type: Type[LockType]) -> LockType:
         """The same lock, for another use."""
-        return kind(self._connected, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
+        return lock_type(self._client, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
 
     def __str__(self) -> str:
-        return ", ".join(_name(name) for name in self._names)
+        return ", ".join(_lock_name(name) for name in self._names)
 
-    def _hold(self, actor: Optional[Actor]) -> Keeper:
+    def _new_hold(self, actor: Optional[Actor]) -> Hold:
         """Makes a hold that is not started yet, so that an interrupt at any moment finds it."""
-        present, cluster, fields = self._connected.cluster()
-        ask = {"locks": self._names, **fields}
+        current_engine, cluster, fields = self._client.cluster()
+        body = {"locks": self._names, **fields}
         if self._metadata:
-            ask["metadata"] = self._metadata
+            body["metadata"] = self._metadata
         if self._lock_delay:
-            ask["lock_delay_ms"] = round(self._lock_delay * 1000)
+            body["lock_delay_ms"] = round(self._lock_delay * 1000)
         if actor:
-            ask["client"], ask["actor"] = present.client, actor.name()
+            body["client"], body["actor"] = current_engine.client_id, actor.name()
         timeout = None if self._timeout is None or self._timeout > TIMEOUT_S_MAX else self._timeout * 1000
-        keeper = Keeper(present, cluster, ask, list(map(_name, self._names)), self._ttl * 1000, timeout)
+        hold = Hold(current_engine, cluster, body, list(map(_lock_name, self._names)), self._ttl * 1000, timeout)
         if actor:
-            actor.takes(keeper)
-        return keeper
+            actor.add_hold(hold)
+        return hold
 
-    def _use(self, keeper: Keeper, is_block: bool) -> None:
+    def _attach(self, hold: Hold, is_with_block: bool) -> None:
         """From now on, this object is about that hold. It has one at a time: of two that come together, the first in the list."""
-        self._uses.append(keeper)
-        for other in tuple(self._uses):
-            if other is keeper:
+        self._holds.append(hold)
+        for other in tuple(self._holds):
+            if other is hold:
                 break
             if other.state() in (WAITING, HELD):
                 raise LeaseholdError(f"{self}: this object already holds or is waiting for the lock; call lock(...) for each use")
             with suppress(ValueError):  # Another thread may have removed it.
-                self._uses.remove(other)
-        self._keeper, self._is_block = keeper, is_block
+                self._holds.remove(other)
+        self._hold, self._is_with_block = hold, is_with_block
 
 
-def refuse_generator(function: Callable[..., object]) -> None:
+def reject_generator(function: Callable[..., object]) -> None:
     """What a generator does comes after its call, so a lock around the call would protect nothing."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(f"{function.__name__} is a generator, so its body would run without the lock: use `with` inside it")
 
 
-def is_busy(refusal: LeaseholdError) -> bool:
+def is_busy(error: LeaseholdError) -> bool:
     """Whether others have the lock, so that the same request may succeed later."""
-    return isinstance(refusal, NotAcquired) and refusal.reason != "deadlock"
+    return isinstance(error, NotAcquired) and error.reason != "deadlock"
 
 
-def _named(lock: Named) -> Named:
+def _normalize_lock(lock: Named) -> Named:
     if isinstance(lock, str):
         return lock
-    return {**lock, "name": _text(lock.get("name"))} if isinstance(lock, Mapping) else _text(lock)
+    return {**lock, "name": _normalize_name(lock.get("name"))} if isinstance(lock, Mapping) else _normalize_name(lock)
 
 
-def _text(name: object) -> str:
+def _normalize_name(name: object) -> str:
     """Numbers are names, too. The text of anything else may be another one in the next process."""
     if isinstance(name, str):
         return name
@@ -287,7 +289,7 @@ def _text(name: object) -> str:
     raise TypeError(f"{name!r} is not a valid lock name: use a string or an integer (for several locks, lock('a', 'b'))")
 
 
-def _name(lock: Named) -> str:
+def _lock_name(lock: Named) -> str:
     if type(lock) is str:
         return lock
     return str(lock["name"] if isinstance(lock, Mapping) else lock)
@@ -302,13 +304,13 @@ def _check_seconds(**times: float) -> None:
             raise TypeError(f"{name}={time!r}: expected a number of seconds") from None
 
 
-def _ttl(ttl: float) -> float:
+def _check_ttl(ttl: float) -> float:
     _check_seconds(ttl=ttl)
     if not 0.1 <= ttl <= 86_400:
         raise ValueError(f"ttl={ttl}: expected 0.1 to 86400 seconds")
     return ttl
 
 
-def _owner() -> str:
+def _default_owner() -> str:
     user = os.environ.get("USER") or os.environ.get("USERNAME") or (f"uid{os.getuid()}" if hasattr(os, "getuid") else "unknown")
     return f"{user}@{platform.node() or 'localhost'}:{os.getpid()}"

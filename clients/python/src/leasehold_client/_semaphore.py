@@ -7,7 +7,7 @@ from collections import deque
 from typing import Deque
 
 
-class Slots:
+class FifoSemaphore:
     """Lets so many in, and the others in the order in which they came. For the tasks of one event loop.
 
     The semaphore of asyncio belongs to the event loop of the thread that makes it, and may forget a turn, both up to Python 3.9.
@@ -21,22 +21,22 @@ class Slots:
         if self._free:
             self._free -= 1
             return
-        turn = asyncio.get_running_loop().create_future()
-        self._queue.append(turn)
+        waiter = asyncio.get_running_loop().create_future()
+        self._queue.append(waiter)
         try:
-            await turn
+            await waiter
         except asyncio.CancelledError:
-            if not turn.cancelled():  # Its turn came at the same moment.
-                self._leave()
+            if not waiter.cancelled():  # Its turn came at the same moment.
+                self._release()
             raise
 
     async def __aexit__(self, *_error: object) -> None:
-        self._leave()
+        self._release()
 
-    def _leave(self) -> None:
+    def _release(self) -> None:
         while self._queue:
-            turn = self._queue.popleft()
-            if not turn.done():
-                turn.set_result(None)
+            waiter = self._queue.popleft()
+            if not waiter.done():
+                waiter.set_result(None)
                 return
         self._free += 1

@@ -1,0 +1,329 @@
+"""What a hold does next. It has no sockets, threads and clocks: it is told what came back, and what time it is.
+
+Every client of Leasehold does the same: tests/vectors/README.md has the rules, and scripts that play them. All times are in milliseconds.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Dict, Mapping, Optional, Tuple
+
+HOLD_PATH, RELEASE_PATH = "/v1/hold", "/v1/release"
+WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
+
+# Errors that another node would give, too. All others are a matter of the node.
+FINAL_STATUSES = frozenset((400, 401, 403, 405, 409, 413, 415, 429))
+# How long a node may keep an answer back, as a part of the ttl and at most.
+LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX = 1 / 6, 10_000.0
+# How long an answer may take beyond that.
+TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX = 1 / 12, 2_500.0
+# A lock that is held for less costs no renewal.
+RENEWAL_DELAY_MS_MAX = 1_000.0
+BACKOFF_MS_MIN = 50.0
+# Who does not hold the locks yet hears after this time that no node answers.
+UNREACHABLE_MS = 10_000.0
+# The first attempt may take this long, however short the wait limit. One node may be silent for 2.5 s of it.
+FIRST_ATTEMPT_MS = 3_000.0
+# Requests without an answer: one may still come.
+IN_FLIGHT_MAX = 4
+
+# How much a failure says of the cluster: that nothing came back, that a node is silent, what a node said.
+RANK_CONNECTION_ERROR, RANK_TIMEOUT, RANK_BAD_RESPONSE = range(3)
+
+UNEXPECTED_RESPONSE = "unexpected response: is this a Leasehold node?"
+UNKNOWN_CALL = "unknown call: this is an older node, or not a Leasehold node"
+
+
+@dataclass(eq=False)
+class Request:
+    """A request to send now."""
+
+    __slots__ = ("number", "node", "path", "body", "sent_at", "wait", "overdue_at")
+
+    number: int
+    node: int
+    path: str
+    body: Mapping[str, object]
+    sent_at: float
+    wait: float
+    """How long the node may keep the answer back."""
+    overdue_at: float
+    """From then on, another node is asked, too."""
+
+
+class StateMachine:
+    """One hold, from its first request to the answer to its release."""
+
+    def __init__(self, fields: Mapping[str, object], *, nodes: int, ttl: float, wait: bool, timeout: Optional[float], now: float) -> None:
+        self.state = WAITING
+        self.started_at = now
+        """When the first request was sent."""
+        self.reason = ""
+        """Why it is no longer waiting or held."""
+        self.response: Mapping[str, object] = {}
+        """What a node last said about it."""
+        self.tokens: Tuple[str, ...] = ()
+        self.local_deadline = -math.inf
+        self.failure: Tuple[int, str] = (0, "")
+        """Of the failures since a node last helped, the one that says most: the node, and what was wrong."""
+        self._failure_rank = RANK_CONNECTION_ERROR
+        self.is_done = False
+        """Whether nothing is left to do."""
+        self.is_removed = False
+        """Whether the cluster has nothing of it any more, as a node has said."""
+        self.may_start = True
+        """Whether the first request may be sent. Too many at once would be late."""
+        self.may_long_poll = True
+        """Whether a node may keep an answer back until there is news. It costs a connection."""
+        self.in_flight: Dict[int, Request] = {}
+        """The requests whose answers count."""
+        self._fields, self._nodes, self._ttl, self._should_wait = fields, nodes, ttl, wait
+        self._response_timeout = min(ttl * TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX)
+        self._wait_deadline = math.inf if timeout is None else now + timeout
+        self._path = HOLD_PATH
+        self.current: Optional[Request] = None
+        self._retry_at = now
+        self._last_completed: Optional[Request] = None
+        """The last request, if it was answered. The next one follows from that."""
+        self.node = 0
+        """Where the next request goes."""
+        self._attempts = self._requests = 0
+        self._release_deadline = now
+        self.is_node_responsive = False
+        """Whether that node has responded, and no request has failed since."""
+        self.has_response = False
+        """Whether any node has responded."""
+        self._was_interrupted = False
+        self._failures = self._explicit_failures = 0
+        self._failing_since = math.inf
+
+    def next_request(self, now: float) -> Optional[Request]:
+        """What to send now. Ask until there is nothing more."""
+        if self.current and now >= self.current.overdue_at:
+            self._record_failure(self.current, "request timed out", RANK_TIMEOUT, now)
+            self._fail_over(self.current, now)
+        self.check_deadlines(now)
+        if self.is_done or self.current or now < self._next_send_at:
+            return None
+        return self._new_request(now)
+
+    @property
+    def wake_at(self) -> float:
+        """When `next` may have something to do, if nothing comes back before."""
+        earliest = self.current.overdue_at if self.current else self._next_send_at
+        if self.state == HELD:
+            return min(earliest, self.local_deadline)
+        if self.state == WAITING:
+            return min(earliest, self._effective_wait_deadline, self._failing_since + UNREACHABLE_MS)
+        return min(earliest, self._release_deadline)
+
+    @property
+    def _effective_wait_deadline(self) -> float:
+        """The wait limit applies to queueing. Before the first response, it applies only once every node has failed outright."""
+        if self.has_response or self._explicit_failures >= self._nodes:
+            return self._wait_deadline
+        return max(self._wait_deadline, self.started_at + FIRST_ATTEMPT_MS) if self._attempts else math.inf
+
+    @property
+    def _next_send_at(self) -> float:
+        """When the next request is to be sent."""
+        if self._last_completed is None:
+            return self._retry_at if self.may_start else math.inf
+        if not self.may_long_poll:
+            return self._last_completed.sent_at + min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX)
+        if self.state == HELD:
+            return self._last_completed.sent_at + min(self._ttl * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MS_MAX)
+        # A node that does not wait is not asked without a break.
+        return self._last_completed.sent_at + (BACKOFF_MS_MIN if self._last_completed.wait else 0)
+
+    def check_deadlines(self, now: float) -> None:
+        """Sees what the time has ended."""
+        if self.state == HELD:
+            if now >= self.local_deadline:
+                self.expire(now)
+        elif self.state == WAITING:
+            if now >= self._wait_deadline and self.has_response and not self._failures:
+                self._end(REFUSED, "timeout", now)
+            elif now >= self._failing_since + UNREACHABLE_MS or (now >= self._wait_deadline and now >= self._effective_wait_deadline):
+                self._end(FAILED, "unreachable", now)
+        elif now >= self._release_deadline:
+            self._finish(is_removed=False)
+
+    def expire(self, now: float) -> None:
+        """The user has seen the end of the time. That is final, whatever answers have come since."""
+        if self.state == HELD:
+            self._end(LOST, "expired", now)
+
+    def fail_to_start(self, message: str, now: float) -> None:
+        """Ends a hold that could not send its first request in time."""
+        self.failure = (0, message)
+        self._end(FAILED, "unreachable", now)
+
+    def release(self, now: float) -> None:
+        """The user gives the locks back, or no longer wants them."""
+        self.check_deadlines(now)
+        if self.state in (WAITING, HELD):
+            self._end(RELEASED, "released", now)
+
+    def on_response(self, number: int, status: int, body: object, now: float) -> bool:
+        """A node has answered a request. `body` is its JSON, or anything else if it was none. Returns False if the node is at fault."""
+        request = self.in_flight.get(number)
+        if request is None:
+            return True
+        response: Mapping[str, object] = body if isinstance(body, dict) else {}
+        reason = response.get("reason")
+        is_final = status in FINAL_STATUSES and isinstance(reason, str)
+        if status == 200:
+            problem = self._apply_response(request, response, now)
+        elif is_final and request is self.current and self.state != HELD:
+            self._apply_final_error(str(reason), response, now)
+            return True
+        else:
+            problem = str(response.get("message") or reason or (UNKNOWN_CALL if status == 404 else UNEXPECTED_RESPONSE))
+        if problem:
+            self.on_failure(number, f"{problem} (HTTP {status})", now, RANK_BAD_RESPONSE)
+        return is_final or not problem
+
+    def on_failure(self, number: int, message: str, now: float, rank: int = RANK_CONNECTION_ERROR) -> None:
+        """A request got no answer that helps, and will get none."""
+        request = self.in_flight.pop(number, None)
+        if request is not None:
+            self._record_failure(request, message, rank, now)
+            if request is self.current:
+                self._explicit_failures += 1
+                self._fail_over(request, now)
+
+    def on_interruption(self, number: int, now: float) -> None:
+        """A working connection was closed. The request is repeated at once, and only a second interruption in a row is a failure."""
+        if self._was_interrupted or self.current is None or self.current.number != number:
+            self.on_failure(number, "connection closed without a response", now)
+        else:
+            del self.in_flight[number]
+            self.current, self._last_completed, self.is_node_responsive, self._retry_at, self._was_interrupted = (
+                None,
+                None,
+                False,
+                now,
+                True,
+            )
+
+    def _new_request(self, now: float) -> Request:
+        self._requests += 1
+        self.started_at = now if self._requests == 1 else self.started_at
+        body: Dict[str, object] = {"id": self._fields.get("id")}
+        wait = 0.0
+        if self._path == HOLD_PATH:
+            self._attempts += 1
+            self._release_deadline = now + self._ttl
+            body = {**self._fields, "ttl_ms": round(self._ttl), "send": self._attempts}
+            if self.tokens:
+                body["token"] = self.tokens[0]
+            if self._should_wait or self.tokens:
+                # Only a node that has just answered is trusted to keep an answer back.
+                wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if self.is_node_responsive and self.may_long_poll else 0.0
+                body["wait_ms"] = int(wait)
+        request = Request(self._requests, self.node, self._path, body, now, wait, now + wait + self._response_timeout)
+        self.current = self.in_flight[request.number] = request
+        if len(self.in_flight) > (IN_FLIGHT_MAX if self.may_long_poll else 1):
+            del self.in_flight[min(self.in_flight)]
+        return request
+
+    def _apply_response(self, request: Request, response: Mapping[str, object], now: float) -> str:
+        """Does what an answer says, or returns what is wrong with it."""
+        state = response.get("state")
+        if request.path == RELEASE_PATH:
+            if not isinstance(response.get("released"), bool):
+                return UNEXPECTED_RESPONSE
+            if self.state == RELEASED and self.tokens and not response["released"] and isinstance(response.get("reason"), str):
+                self.state, self.reason, self.response = LOST, str(response["reason"]), response
+            self._finish(is_removed=True)
+        elif state == "held":
+            return self._apply_grant(request, response, now)
+        elif state == "waiting":
+            if self.state == WAITING:
+                self.response = response
+            self._record_success(request)
+        elif state == "lost":
+            self._end(LOST, str(response.get("reason", "unknown")), now, response, release=False)
+        elif state == "refused" and self.state == WAITING:
+            self._end(REFUSED, str(response.get("reason", "held")), now, response, release=self._attempts > 1)
+        else:
+            return UNEXPECTED_RESPONSE
+        return ""
+
+    def _apply_grant(self, request: Request, response: Mapping[str, object], now: float) -> str:
+        ttl, tokens = response.get("ttl_ms"), _parse_tokens(response.get("locks"))
+        if not isinstance(ttl, (int, float)) or not ttl > 0 or not tokens:
+            return UNEXPECTED_RESPONSE
+        local_deadline = request.sent_at + min(ttl, self._ttl)
+        if self.state == WAITING and local_deadline <= now:
+            return "the response arrived after the lease had expired"
+        if self.state == HELD and tokens != self.tokens:
+            # Taken anew, so it is another lock.
+            self._end(LOST, "unknown", now)
+            return ""
+        self.state, self.tokens = HELD, tokens
+        self.local_deadline = max(self.local_deadline, local_deadline)
+        self._record_success(request)
+        return ""
+
+    def _record_success(self, request: Request) -> None:
+        """A node has answered. Answers to earlier requests tell nothing new."""
+        del self.in_flight[request.number]
+        if self.in_flight:
+            self.in_flight = {number: later for number, later in self.in_flight.items() if number > request.number}
+        self.node, self.is_node_responsive, self.has_response, self._was_interrupted = request.node, True, True, False
+        self._failures, self._failing_since = 0, math.inf
+        self.failure, self._failure_rank = (0, ""), RANK_CONNECTION_ERROR
+        if request is self.current:
+            self.current, self._last_completed = None, request
+
+    def _record_failure(self, request: Request, message: str, rank: int, now: float) -> None:
+        # A holder that notices a failure this late was paused, so the node is not at fault.
+        was_paused = self.state == HELD and now >= min(self.local_deadline, request.overdue_at + RESPONSE_TIMEOUT_MS_MAX)
+        if request.path == HOLD_PATH and rank >= self._failure_rank and not was_paused:
+            self.failure, self._failure_rank = (request.node, message), rank
+
+    def _fail_over(self, request: Request, now: float) -> None:
+        """The awaited answer does not come, so the next node is asked. After each round through all nodes there is a longer pause."""
+        self.current, self._last_completed, self.is_node_responsive = None, None, False
+        if self.node == request.node:
+            self.node = (request.node + 1) % self._nodes
+        self._failures += 1
+        self._failing_since = min(self._failing_since, now)
+        rounds, rest = divmod(self._failures, self._nodes)
+        self._retry_at = now if rest else now + min(BACKOFF_MS_MIN * 2.0 ** min(rounds - 1, 10), self._response_timeout)
+
+    def _apply_final_error(self, reason: str, response: Mapping[str, object], now: float) -> None:
+        """A node has said what every node would say."""
+        if self._path == RELEASE_PATH:
+            self._finish(is_removed=False)
+        else:
+            self._end(FAILED, reason, now, response, release=self._attempts > 1)
+
+    def _end(self, state: str, reason: str, now: float, response: Optional[Mapping[str, object]] = None, release: bool = True) -> None:
+        self.state, self.reason = state, reason
+        if response is not None:
+            self.response = response
+        self.in_flight.clear()
+        self._path, self.current, self._last_completed, self._retry_at, self._failures = RELEASE_PATH, None, None, now, 0
+        if not release or self._attempts == 0:
+            self._finish(is_removed=True)
+
+    def _finish(self, is_removed: bool) -> None:
+        if not self.is_done:
+            self.is_done, self.is_removed = True, is_removed
+        self.in_flight.clear()
+        self.current = None
+
+
+def _parse_tokens(locks: object) -> Tuple[str, ...]:
+    """The tokens in an answer, in the order of the request. None if one is missing."""
+    tokens = []
+    for lock in locks if isinstance(locks, list) else ():
+        token = str(lock.get("token") or "") if isinstance(lock, dict) else ""
+        if not token.isdecimal():
+            return ()
+        tokens.append(token)
+    return tuple(tokens)
