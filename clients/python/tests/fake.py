@@ -1,4 +1,4 @@
-"""Nodes that serve the API of docs/http.md from memory, and misbehave when they are told to."""
+"""In-memory fake nodes that serve the API of docs/http.md, with fault injection."""
 
 import atexit
 import base64
@@ -12,12 +12,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
 class FakeCluster:
-    """What the nodes know together: exclusive locks, in one queue each."""
+    """The state shared by the fake nodes: exclusive locks, each with a FIFO queue."""
 
     def __init__(self):
         self.changed = threading.Condition()
         self.token = 1000
-        self.holds = {}  # by id, in the order in which they came
+        self.holds = {}  # by id, in arrival order
         self.requests = []  # (node, path, body) of every request
 
     def holder(self, name):
@@ -28,7 +28,7 @@ class FakeCluster:
         return None
 
     def handle_hold(self, body):
-        """Answers a request, as soon as there is something to tell."""
+        """Handles a hold request. A long poll returns as soon as the hold's state changes."""
         names = [lock if isinstance(lock, str) else lock["name"] for lock in body.get("locks") or [body["lock"]]]
         ttl, respond_by = body["ttl_ms"] / 1000, time.monotonic() + min(body.get("wait_ms", 0), body["ttl_ms"] / 3) / 1000
         hold = self.holds.setdefault(body["id"], new_hold(names, body))
@@ -57,7 +57,7 @@ class FakeCluster:
         return {"state": "waiting", "ttl_ms": round(ttl * 998), "ahead": 1}
 
     def find_cycle(self, hold):
-        """From a hold that would wait, over those that its actor would wait for, back to that actor."""
+        """Returns the deadlock cycle that waiting for `hold` would create, or an empty list."""
         cycle, waiting = [], hold
         while waiting and waiting["actor"]:
             name = next((name for name in waiting["names"] if self.holder(name)), None)
@@ -84,15 +84,14 @@ class FakeCluster:
         return hold["reason"]
 
     def force_release(self, name, note):
-        """An operator takes a lock from its holder."""
         with self.changed:
             self.end_hold(next(id for id, hold in self.holds.items() if hold is self.holder(name)), "forced", note)
 
     def wait_until(self, condition):
-        """Waits until something is true of the cluster. A test that waits in vain has failed."""
+        """Waits until `condition` returns true. Fails the test after 30 s."""
         with self.changed:
             if not self.changed.wait_for(condition, 30):
-                raise AssertionError(f"it never came; the nodes were asked {self.requests}")
+                raise AssertionError(f"timed out waiting for the condition; requests: {self.requests}")
 
     def request_bodies(self, path="/v1/hold"):
         return [body for _, request_path, body in self.requests if request_path == path]
@@ -104,7 +103,7 @@ def new_hold(names, body):
 
 
 def reserved_port() -> int:
-    """A port that stays reserved until the process exits. Clients keep retrying a stopped node, and must not reach another there."""
+    """Returns a port that stays reserved until exit. Clients keep retrying a stopped node, and must not reach a new one on its port."""
     reservation = socket.socket()
     atexit.register(reservation.close)
     reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -113,13 +112,16 @@ def reserved_port() -> int:
 
 
 class FakeNode:
-    """One node on a port of its own. `mood` is `well`, `hangs`, `cuts`, `keeps` (it takes nothing back) or an answer in place of every other: (status, text)."""
+    """A fake node on its own port.
+
+    `mode` is `healthy`, `hang`, `disconnect`, `fail_releases`, or a (status, text) tuple to return for every hold and release request.
+    """
 
     def __init__(self, cluster, tls=None, supports_websocket=True):
         self.cluster, self.mode = cluster, "healthy"
-        self.supports_websocket = supports_websocket  # False stands for an older node, without the WebSocket.
+        self.supports_websocket = supports_websocket  # False simulates an older node.
         self.message_sizes = []  # The size of each WebSocket message.
-        self.token = None  # if there is one, it refuses all others
+        self.token = None  # If set, requests with any other access token are rejected.
         self.server = Server(("127.0.0.1", reserved_port()), Handler)
         self.server.node = self
         if tls:
@@ -129,7 +131,7 @@ class FakeNode:
         threading.Thread(target=self.server.serve_forever, args=(0.02,), daemon=True).start()
 
     def stop(self):
-        """Like a node that is killed: the port is closed, and so are all connections."""
+        """Simulates a crash: closes the listener and all connections."""
         self.mode = "disconnect"
         self.server.shutdown()
         self.server.server_close()
@@ -157,7 +159,7 @@ class Server(ThreadingHTTPServer):
         super().process_request(request, address)
 
     def handle_error(self, request, address):
-        pass  # the client has gone
+        pass  # The client disconnected.
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -200,7 +202,7 @@ class Handler(BaseHTTPRequestHandler):
             self.connection.sendall(b"\x81" + (bytes([len(text)]) if len(text) < 126 else b"\x7e" + len(text).to_bytes(2, "big")) + text)
 
     def handle_call(self, path, body):
-        """Returns the status and the text, or None after cutting the connection."""
+        """Returns the status and the body, or None after closing the connection."""
         node, cluster = self.server.node, self.server.node.cluster
         with cluster.changed:
             if path == "/v1/lock":

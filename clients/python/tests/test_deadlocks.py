@@ -1,4 +1,4 @@
-"""Deadlocks are told, and nobody is told of one because of what he has left."""
+"""Deadlock detection: real deadlocks are reported, and pending releases cause no false ones."""
 
 import asyncio
 import sys
@@ -72,7 +72,7 @@ class DeadlockTest(unittest.TestCase):
             locks = AsyncLocks(self.node.address)
             try:
                 async with locks.lock("orders"):
-                    self.fail("two hold the lock")
+                    self.fail("acquired a lock that is already held")
             except asyncio.CancelledError:
                 pass
             async with locks.lock("invoices"):
@@ -91,7 +91,7 @@ class DeadlockTest(unittest.TestCase):
         self.assertEqual(len(set(self.actors())), 3)
 
     def test_greenlets_in_one_thread_are_separate_actors(self):
-        greenlets = [threading.Thread(), threading.Thread()]  # anything
+        greenlets = [threading.Thread(), threading.Thread()]  # Stand-ins for greenlets.
         with mock.patch.dict(sys.modules, greenlet=SimpleNamespace(getcurrent=lambda: greenlets[0])):
             with self.locks.lock("a"):
                 greenlets.reverse()

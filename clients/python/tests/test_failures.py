@@ -1,4 +1,4 @@
-"""Nodes that fail, machines that sleep, tasks that are cancelled: whoever held the lock knows, and nobody holds it without knowing."""
+"""Node failures, suspends, cancellation and forks: every loss is reported, and no lock is leaked."""
 
 import asyncio
 import math
@@ -20,7 +20,7 @@ from leasehold_client._engine import engine
 
 
 def simulate_suspend(seconds):
-    """So long as the clock that goes on during sleep says."""
+    """Advances the engine's clock as if the machine had been suspended for `seconds`."""
     current_engine, before = engine(), engine().now
     current_engine.now = lambda: before() + seconds * 1000
 
@@ -34,7 +34,7 @@ class ThreeNodeTestCase(unittest.TestCase):
         self.locks = Locks([node.address for node in self.nodes])
 
     def node_for_request(self, number):
-        """The node that was asked by this request."""
+        """Returns the node that received the request with this index."""
         return next(node for node in self.nodes if node.port == self.cluster.requests[number][0])
 
 
@@ -54,7 +54,7 @@ class NodeFailureTest(ThreeNodeTestCase):
     def test_acquire_fails_over_from_a_hung_node(self):
         with self.locks.lock("orders"):
             first = self.node_for_request(0)
-        first.mode = "hang"  # new holds begin there
+        first.mode = "hang"  # New holds try this node first.
         with self.locks.lock("orders", ttl=6) as lock:
             self.assertEqual(lock.token, 1002)
 
@@ -137,7 +137,7 @@ class NodeFailureTest(ThreeNodeTestCase):
 
 
 class CannedResponseServer:
-    """Something else that listens, and says this to everybody."""
+    """A TCP server that sends the same response on every connection."""
 
     def __init__(self, response):
         self.response = response
@@ -171,10 +171,10 @@ class ProxyTest(ThreeNodeTestCase):
                     try:
                         connection.shutdown(2)
                     except OSError:
-                        pass  # cut before
+                        pass  # Already closed.
 
     def test_lock_survives_gateway_timeouts(self):
-        """It answers 504 to each request that a node keeps back, and its own answers are in HTML."""
+        """Simulates a proxy that responds to long polls with a 504 and an HTML body."""
         lock = self.locks.lock("orders", ttl=6)
         lock.acquire()
         before = len(self.cluster.requests)
@@ -195,7 +195,7 @@ class SuspendAndExitTest(ThreeNodeTestCase):
         self.assertRaises(LockLost, lock.release)
 
     def test_sigint_cancels_a_wait_and_sends_a_release(self):
-        # A shell makes programs in its background ignore the signal.
+        # Shells start background jobs with SIGINT ignored.
         before = signal.signal(signal.SIGINT, signal.default_int_handler)
         self.addCleanup(signal.signal, signal.SIGINT, before)
         with self.locks.lock("orders"):
@@ -275,9 +275,9 @@ class AsyncioFailureTest(unittest.IsolatedAsyncioTestCase):
         await self.wait_until(lambda: not self.cluster.holder("orders"))
 
     async def test_lock_is_renewed_while_the_event_loop_is_blocked(self):
-        asyncio.get_running_loop().set_debug(False)  # it would complain
+        asyncio.get_running_loop().set_debug(False)  # Debug mode would warn about the blocked loop.
         async with self.locks.lock("orders", ttl=6) as lock:
-            self.cluster.wait_until(lambda: len(self.cluster.request_bodies()) == 3)  # blocks this loop
+            self.cluster.wait_until(lambda: len(self.cluster.request_bodies()) == 3)  # Blocks the event loop.
             lock.check()
 
     async def test_lock_is_lost_after_a_suspend_longer_than_the_ttl(self):
@@ -288,10 +288,10 @@ class AsyncioFailureTest(unittest.IsolatedAsyncioTestCase):
                 await lock.lost.wait()
 
 
-@unittest.skipUnless(hasattr(os, "fork"), "this system does not fork")
+@unittest.skipUnless(hasattr(os, "fork"), "requires os.fork")
 class ForkTest(ThreeNodeTestCase):
     def run_in_child(self, work):
-        """Runs this in a forked child, and returns its exit code. 0: it did not fail."""
+        """Runs `work` in a forked child and returns its exit code, which is 0 on success."""
         process = os.fork()
         if process == 0:
             code = 1

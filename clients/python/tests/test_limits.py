@@ -1,4 +1,4 @@
-"""Programs with many locks, many waits, many `Locks`: connections are files, and the program needs some for itself."""
+"""Connection limits: many locks, waiters or clients must not exhaust the program's file descriptors."""
 
 import asyncio
 import unittest
@@ -28,7 +28,7 @@ class FallbackTest(unittest.TestCase):
             short_polls = sum(self.requests_for(lock)[1]["wait_ms"] == 0 for lock in held)
             for lock in held:
                 lock.release()
-        self.assertGreater(short_polls, 5)  # 15, but for long pauses of this machine
+        self.assertGreater(short_polls, 5)  # 15, unless the machine stalls
 
     def test_many_waiters_are_granted_in_order_over_few_connections(self):
         served = []

@@ -1,4 +1,4 @@
-"""What users do with locks, against nodes in this process."""
+"""The public API, tested against in-process fake nodes."""
 
 import asyncio
 import json
@@ -184,7 +184,7 @@ class AsyncLockTest(unittest.IsolatedAsyncioTestCase):
             self.assertFalse(await self.locks.lock("orders", timeout=0).acquire())
             with self.assertRaises(NotAcquired):
                 async with self.locks.lock("orders", timeout=0):
-                    self.fail("two hold the lock")
+                    self.fail("acquired a lock that is already held")
 
     async def test_loss_wakes_a_task_waiting_on_the_lost_event(self):
         with self.assertRaises(LockLost):

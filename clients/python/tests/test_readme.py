@@ -1,4 +1,4 @@
-"""The examples of the README run as they stand."""
+"""Runs the README's examples unmodified."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""Name servers that fail, and hosts that move."""
+"""DNS failures and address changes."""
 
 import asyncio
 import socket
@@ -14,7 +14,7 @@ REAL_GETADDRINFO = socket.getaddrinfo
 
 
 class FakeResolver:
-    """Knows the hosts `node-1.test`, `node-2.test` and so on. In place of `socket.getaddrinfo`."""
+    """A replacement for `socket.getaddrinfo` that resolves `node-1.test`, `node-2.test` and so on."""
 
     def __init__(self):
         self.address = "127.0.0.1"
@@ -26,10 +26,10 @@ class FakeResolver:
         if not host.endswith(".test"):
             return REAL_GETADDRINFO(host, port, *args, flags=flags, **kwargs)
         if flags & socket.AI_NUMERICHOST:
-            raise socket.gaierror("this is a name")
+            raise socket.gaierror("not a numeric address")
         self.responsive.wait()
         if self.address is None:
-            raise socket.gaierror(f"nobody knows {host}")
+            raise socket.gaierror(f"unknown host {host}")
         self.resolved.add(host)
         return REAL_GETADDRINFO(self.address, port, *args, **kwargs)
 
@@ -57,7 +57,7 @@ class ResolverTest(unittest.TestCase):
 
     def test_unresolvable_host_name_is_reported(self):
         self.resolver.address = None
-        with self.assertRaisesRegex(Unavailable, "nobody knows node-1.test"):
+        with self.assertRaisesRegex(Unavailable, "unknown host node-1.test"):
             Locks("node-1.test:7402").lock("orders", timeout=0.2).acquire()
 
     def test_changed_address_is_picked_up_and_survives_failed_lookups(self):
@@ -70,7 +70,7 @@ class ResolverTest(unittest.TestCase):
             self.resolver.responsive.set()
             while await host.addresses() == before:
                 await asyncio.sleep(0.01)
-            self.resolver.address = None  # the name is gone, but not the host
+            self.resolver.address = None  # Lookups fail, but the cached address stays in use.
             for _ in range(3):
                 host.resolve(0)
                 await host._pending_lookup

@@ -1,4 +1,4 @@
-"""Programs with processes, threads and event loops of their own: servers that fork, process pools, gevent."""
+"""Programs that manage their own processes, threads or event loops: forking servers, process pools and gevent."""
 
 import asyncio
 import copy
@@ -15,21 +15,21 @@ from unittest import mock
 from fake import FakeCluster, FakeNode
 from leasehold_client import AsyncLocks, Locks, shared
 
-# uWSGI forks like this: Python's hooks for a fork do not run.
+# Forks the way uWSGI does, without running Python's fork hooks.
 FORK_WITHOUT_HOOKS_PROGRAM = """
 import ctypes, os, signal, sys
 from leasehold_client import Locks
 locks = Locks(sys.argv[1])
 with locks.lock("schema") as schema:
     if ctypes.PyDLL(None).fork() == 0:
-        signal.alarm(30)  # ends it if it hangs
+        signal.alarm(30)  # Kills the child if it hangs.
         with locks.lock("stock") as lock:
             print(schema.lost.is_set(), lock.lost.is_set(), flush=True)
         os._exit(0)
     os.wait()
     schema.check()
 """
-# The main thread of many daemons only starts the others.
+# In many daemons, the main thread exits after starting the workers.
 MAIN_THREAD_EXIT_PROGRAM = """
 import atexit, sys, threading
 from leasehold_client import Locks
@@ -59,7 +59,7 @@ def compute():
             pass
         lock.check()
         gevent.spawn_later(0.1, lock.release)
-        print(locks.lock("model", timeout=30).acquire())  # while the other greenlet runs
+        print(locks.lock("model", timeout=30).acquire())  # Must not block the other greenlet.
 
 gevent.spawn(compute).join()
 """
@@ -75,11 +75,11 @@ class RuntimeTest(unittest.TestCase):
         command = [sys.executable, "-c", program, f"{host}:{self.node.port}"]
         return subprocess.run(command, timeout=60, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
 
-    @unittest.skipUnless(hasattr(os, "fork"), "this system does not fork")
+    @unittest.skipUnless(hasattr(os, "fork"), "requires os.fork")
     def test_child_forked_without_hooks_can_acquire_locks(self):
         self.assertEqual(self.run_program(FORK_WITHOUT_HOOKS_PROGRAM), ["True", "False"])
 
-    @unittest.skipIf((3, 12) <= sys.version_info < (3, 12, 2), "this Python starts no threads after the main thread")
+    @unittest.skipIf((3, 12) <= sys.version_info < (3, 12, 2), "this Python version cannot start threads after the main thread exits")
     def test_acquire_works_after_the_main_thread_exits(self):
         self.assertEqual(self.run_program(MAIN_THREAD_EXIT_PROGRAM, "localhost"), ["thread", "atexit"])
 
@@ -116,7 +116,7 @@ class EventLoopTest(unittest.TestCase):
 
 
 class PicklingTest(unittest.TestCase):
-    """Process pools send what they are given as a copy."""
+    """Process pools pickle the arguments that they pass to workers."""
 
     def setUp(self):
         self.node = FakeNode(FakeCluster())

@@ -1,4 +1,4 @@
-"""Addresses and tokens, as people write them."""
+"""Parsing and validation of addresses, access tokens and lock options."""
 
 import os
 import tempfile

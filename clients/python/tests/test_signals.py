@@ -1,4 +1,4 @@
-"""A signal handler runs in the main thread, between any two steps of it. So it is tried before every line of the client."""
+"""Signal safety. A handler can interrupt the main thread anywhere, so these tests run one before every line of the client."""
 
 import itertools
 import sys
@@ -16,7 +16,7 @@ CLIENT_DIR = str(Path(leasehold_client.__file__).parent)
 
 
 class TimeLimitExceeded(Exception):
-    """Task queues raise such an error from a signal handler."""
+    """An exception like those that task queues raise from a signal handler."""
 
 
 class SignalHandlerTest(unittest.TestCase):
@@ -27,13 +27,13 @@ class SignalHandlerTest(unittest.TestCase):
         self.locks = Locks(node.address)
 
     def interrupt_at_every_line(self, work, handler):
-        """Runs `work` again and again, with `handler` before its first line of the client, then before the second one, and so on."""
+        """Runs `work` repeatedly, calling `handler` before the first client line that it executes, then before the second, and so on."""
         for number in itertools.count(1):
             lines = itertools.count(1)
 
             def trace(frame, event, _argument, number=number, lines=lines):
                 if not frame.f_code.co_filename.startswith(CLIENT_DIR) or frame.f_code.co_name == "__del__":
-                    return None  # Python prints the errors of the latter, and goes on.
+                    return None  # Python only prints exceptions raised in `__del__`.
                 if event == "line" and next(lines) == number:
                     handler()
                 return trace
@@ -43,14 +43,14 @@ class SignalHandlerTest(unittest.TestCase):
                 try:
                     work()
                 except (LeaseholdError, TimeLimitExceeded):
-                    pass  # What the handler did may be told as a loss.
+                    pass  # A release by the handler may be reported as a loss.
                 finally:
                     sys.settrace(None)
 
             thread = threading.Thread(target=run, daemon=True)
             thread.start()
             thread.join(30)
-            self.assertFalse(thread.is_alive(), f"it hangs since a signal before line {number}")
+            self.assertFalse(thread.is_alive(), f"hung after a signal before line {number}")
             if next(lines) <= number:
                 self.assertGreater(number, 50)
                 return
@@ -96,7 +96,7 @@ class SignalHandlerTest(unittest.TestCase):
 
     def test_exception_from_a_handler_does_not_leak_the_lock(self):
         def work():
-            with self.locks.lock("orders") as lock:  # It would wait for what the last round has left behind.
+            with self.locks.lock("orders") as lock:  # Blocks if the previous run leaked the lock.
                 lock.check()
 
         def handler():

@@ -1,4 +1,4 @@
-"""Plays the scripts that all clients share. Their README.md says what the steps mean."""
+"""Runs the test vectors that all clients share. tests/vectors/README.md describes the steps."""
 
 import json
 import unittest
@@ -15,7 +15,7 @@ class VectorRunner:
         self.monotonic = self.wall = 1_000_000.0
         self.clock = SuspendAwareClock(lambda: (self.monotonic, self.wall))
         self.machine = None
-        self.unchecked = []  # what no `sends` has named yet
+        self.unchecked = []  # Requests that no `sends` step has matched yet.
         self.requests = []
         self.unanswered = []
 
@@ -25,7 +25,7 @@ class VectorRunner:
             return self.expect_request(args)
         if kind == "is":
             return self.expect_state(args)
-        assert not self.unchecked, f"it also sends {self.unchecked}"
+        assert not self.unchecked, f"unexpected requests: {self.unchecked}"
         getattr(self, {"clock": "advance_clock", "answers": "respond", "linger": "set_long_poll"}.get(kind, kind))(args)
         while request := self.machine.next_request(self.clock.now()):
             self.unchecked.append(request)
@@ -37,12 +37,12 @@ class VectorRunner:
         )
 
     def expect_request(self, args):
-        assert self.unchecked, "it sends nothing"
+        assert self.unchecked, "no request was sent"
         request = self.unchecked.pop(0)
         self.requests.append(request)
         self.unanswered.append(request)
         actual = {"node": request.node, "path": request.path, "body": {field: request.body.get(field) for field in args["body"]}}
-        assert actual == args, f"it sends {request}"
+        assert actual == args, f"actual request: {request}"
 
     def respond(self, args):
         candidates = (
@@ -68,23 +68,23 @@ class VectorRunner:
     def expect_state(self, args):
         left = round(max(0, self.machine.local_deadline - self.clock.now()))
         actual = {"state": self.machine.state, "left_ms": left, "token": (self.machine.tokens or (None,))[0], "reason": self.machine.reason}
-        assert {field: actual[field] for field in args} == args, f"it is {actual}"
+        assert {field: actual[field] for field in args} == args, f"actual state: {actual}"
 
 
 class VectorTest(unittest.TestCase):
     def test_state_machine_passes_all_vectors(self):
         paths = sorted(VECTORS_DIR.glob("*.json"))
-        self.assertTrue(paths, f"there are no scripts in {VECTORS_DIR}")
+        self.assertTrue(paths, f"no vectors in {VECTORS_DIR}")
         for path in paths:
             runner = VectorRunner()
             for number, step in enumerate(json.loads(path.read_text(encoding="utf-8"))["steps"], 1):
                 with self.subTest(vector=path.name, step=number, content=step):
                     runner.run_step(step)
                     continue
-                break  # what follows would fail, too
+                break  # The remaining steps would fail too.
             else:
-                with self.subTest(vector=path.name, step="the end"):
-                    assert not runner.unchecked, f"it also sends {runner.unchecked}"
+                with self.subTest(vector=path.name, step="end"):
+                    assert not runner.unchecked, f"unexpected requests: {runner.unchecked}"
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What the client reports during a long wait, and how long it keeps a lock."""
+"""Log messages during a long wait, `at_least`, and the failure that is reported on expiry."""
 
 import asyncio
 import logging
@@ -20,7 +20,7 @@ class SingleNodeTestCase(unittest.TestCase):
         self.locks = Locks(self.node.address, owner="alice")
 
     def capture_log(self, callback):
-        """Collects the client's log messages, and calls `act` after each."""
+        """Collects the client's log messages, and calls `callback` after each."""
         messages, handler, log = [], logging.Handler(), logging.getLogger("leasehold_client")
         handler.emit = lambda record: (messages.append(record.getMessage()), callback())
         log.addHandler(handler)
@@ -86,7 +86,7 @@ class AtLeastTest(SingleNodeTestCase):
 
 class FailureAttributionTest(unittest.TestCase):
     def failure_at_expiry(self, *times):
-        """Holds a lock for 30 s, sends a renewal that gets no response, and runs again at these times."""
+        """Acquires a lock with a 30 s TTL, sends a renewal that gets no response, polls at `times`, and returns the failure message."""
         machine = StateMachine({"id": "1"}, nodes=1, ttl=30_000, wait=True, timeout=None, now=0)
         machine.on_response(machine.next_request(0).number, 200, {"state": "held", "ttl_ms": 30_000, "locks": [{"token": "1"}]}, 0)
         for now in 1_000, *times:

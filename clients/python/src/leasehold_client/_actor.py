@@ -1,4 +1,4 @@
-"""Who takes locks: a thread, a greenlet or a task. The cluster knows it by a name, and finds deadlocks with that."""
+"""Actors: the threads, greenlets and tasks that acquire locks. The cluster uses their names to detect deadlocks."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from typing import List, MutableMapping, Set
 from ._hold import Hold
 from ._state_machine import HELD, WAITING
 
-# So long, what an actor has left before may still be taken back under its name.
+# How long an acquire waits for each of its actor's pending releases before the actor switches to a new name.
 RELEASE_WAIT_S = 0.25
 
 _actor_numbers = itertools.count(1)
 
 
 class Actor:
-    """What it has left counts against its next request, as long as the cluster has it: then it would wait for itself."""
+    """A thread, greenlet or task, and its holds.
+
+    Until a release is confirmed, the cluster may still attribute the hold to this actor, and report a false deadlock for its next request.
+    """
 
     def __init__(self, kind: str) -> None:
         self._kind = kind
@@ -26,7 +29,7 @@ class Actor:
         self._holds: Set[Hold] = set()
 
     def pending_releases(self) -> List[Hold]:
-        """What it neither has nor awaits any more, though no node has said that it is taken back."""
+        """Returns the holds that have ended but whose removal no node has confirmed. Discards removed and inherited holds."""
         pending = []
         for hold in self._holds.copy():
             if hold.is_removed or hold.is_inherited:
@@ -36,12 +39,15 @@ class Actor:
         return pending
 
     def releases_to_await(self) -> List[Hold]:
-        """What it briefly waits for, to keep its name. A background release is worth that only while it holds other locks."""
+        """Returns the pending releases to wait for briefly, so that the actor can keep its name.
+
+        Background releases are included only if the actor has other active holds.
+        """
         pending = self.pending_releases()
         return pending if len(pending) < len(self._holds) else [hold for hold in pending if not hold.is_background_release]
 
     def name(self) -> str:
-        """Its name for the next request: a new one, if something is left under the old one."""
+        """Returns the name for the next request. Switches to a new name if releases are pending under the current one."""
         if self._holds and self.pending_releases():
             self._name, self._holds = f"{self._kind}-{next(_actor_numbers)}", set()
         return self._name
@@ -58,6 +64,6 @@ def actor_of(owner: object, kind: str) -> Actor:
 
 
 def current_actor() -> Actor:
-    """Greenlets, as those of gevent, share a thread, but wait each on its own."""
+    """Returns the actor for the current greenlet or thread. Greenlets, as in gevent, share a thread but block independently."""
     greenlet = sys.modules.get("greenlet")
     return actor_of(greenlet.getcurrent() if greenlet else threading.current_thread(), "thread")

@@ -1,4 +1,4 @@
-"""The grammar of LEASEHOLD_HTTP: entries of the form `[http://|https://]HOST[:PORT][/PREFIX]`."""
+"""Parses node addresses, as in LEASEHOLD_HTTP: entries of the form `[http://|https://]HOST[:PORT][/PREFIX]`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _AUTHORITY = re.compile(r"(?:([\w.-]+)|\[([\w.]*:[\w.:]*)\])(?::([^:]*))?", re.A
 
 @dataclass(frozen=True)
 class Node:
-    """The HTTP port of a node, or of a gateway in front of it."""
+    """The HTTP address of a node, or of a gateway in front of it."""
 
     host: str
     port: int
@@ -32,7 +32,7 @@ class Node:
 
 
 def parse_nodes(lists: Iterable[str], ca: Optional[ssl.SSLContext]) -> List[Node]:
-    """Errors name the position of an entry and never its text, which may contain a password."""
+    """Parses address lists. Errors identify an entry by its position, because its text may contain a password."""
     entries = [entry for text in lists for part in re.split(r"[\s,;]+", text) if (entry := part.strip("\"'"))]
     nodes = []
     for number, entry in enumerate(entries, 1):

@@ -1,4 +1,4 @@
-"""Locks for asyncio."""
+"""The asyncio API."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ class AsyncLocks(BaseLocks):
 
 
 class Loss(asyncio.Event):
-    """An event for the tasks of all event loops. Those of asyncio are for one."""
+    """The `lost` event. Unlike a plain `asyncio.Event`, it can be awaited from any event loop."""
 
     def __init__(self, latch: Latch) -> None:
-        # `super().__init__` needs an event loop in this thread on Python 3.9.
+        # `super().__init__` is not called, because on Python 3.9 it requires an event loop in this thread.
         self.latch = latch
 
     def __repr__(self) -> str:
@@ -103,7 +103,7 @@ class AsyncLock(BaseLock):
         if is_delayed and self._log_if_lost(hold):
             return
         if hold.state() != LOST:
-            await wait_until_set(hold.done, RELEASE_S_MAX)  # After that, or if this task is cancelled, it goes on in the background.
+            await wait_until_set(hold.done, RELEASE_S_MAX)  # On timeout or cancellation, the release continues in the background.
         if hold.state() == LOST:
             raise hold.error()
 
@@ -150,7 +150,7 @@ class AsyncLock(BaseLock):
                 log.warning("%s", hold.notice)
                 await wait_until_set(hold.settled)
             return hold.acquire_error()
-        except BaseException:  # such as the cancellation of this task
+        except BaseException:  # Includes task cancellation.
             hold.release()
             raise
 

@@ -1,4 +1,4 @@
-"""How a task of the application waits for the thread of the engine."""
+"""Lets the application's asyncio tasks wait for a latch that the engine thread sets."""
 
 from __future__ import annotations
 

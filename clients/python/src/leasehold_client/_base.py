@@ -1,4 +1,4 @@
-"""What users ask for: the settings of `Locks` and `AsyncLocks`, and the description of a lock."""
+"""Base classes shared by the blocking and asyncio APIs: client settings, and lock options and state."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ Name = Union[str, int]
 Named = Union[Name, Mapping[str, object]]
 """A lock name, or the result of `shared` or `permits`."""
 
-# Whoever gives a lock back waits for so long until a node has taken that. Then it goes on in the background.
+# How long a release waits for confirmation from a node. After that, it continues in the background.
 RELEASE_S_MAX = 3.0
 # How often a wait for `at_least` reads the clock, because timers stop while the machine is suspended.
 CLOCK_CHECK_S = 1.0
-# A longer timeout is treated as none, because it may not fit a float.
+# A longer timeout is treated as unlimited, because it may not fit in a float.
 TIMEOUT_S_MAX = 10**12
 
 
@@ -46,7 +46,7 @@ class BaseLocks:
     """Connection settings, and the defaults for all locks acquired with them."""
 
     _connection: Optional[Tuple[Engine, Cluster, Dict[str, object]]] = None
-    """The engine that was used last, its cluster for these settings, and the request fields that all holds share."""
+    """The most recently used engine, its cluster for these settings, and the request fields that all holds share."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class BaseLocks:
             nodes = list(nodes)
         self._given = nodes, namespace, token, tls_ca
         self._read_settings()
-        # Programs may load the variables from a file after this.
+        # If no LEASEHOLD_ variable is set yet, reread the settings on first use: the program may load an env file in between.
         self._is_early = not any(name.startswith("LEASEHOLD_") for name in os.environ)
         self._owner, self.ttl = owner, _check_ttl(ttl)
 
@@ -76,20 +76,20 @@ class BaseLocks:
         nodes, namespace, token, tls_ca = self._given
         try:
             self._token, self._has_token = load_token(token), True
-        except TokenFileError:  # Each acquire reads the file again, and reports the error.
+        except TokenFileError:  # Each acquire rereads the file and reports the error.
             self._token, self._has_token = "", False
         self._tls_ca = setting(tls_ca, "LEASEHOLD_TLS_CA")
         self._nodes = load_nodes(nodes, self._tls_ca, self._token)
         self._namespace = setting(namespace, "LEASEHOLD_NAMESPACE")
 
     def _read_token(self) -> str:
-        """The token that counts now. Its file has a new one after a rotation."""
+        """Reads and validates the current access token. The token file changes when the token is rotated."""
         token = load_token(self._given[2])
         check_token(token, self._nodes)
         return token
 
     def __getstate__(self) -> Dict[str, object]:
-        """Other processes get the settings, and connect by themselves."""
+        """Pickles only the settings. The receiving process opens its own connections."""
         return {**vars(self), "_nodes": [str(node) for node in self._nodes], "_connection": None}
 
     def __setstate__(self, state: Mapping[str, Any]) -> None:
@@ -97,7 +97,7 @@ class BaseLocks:
         self._nodes = load_nodes(state["_nodes"], self._tls_ca, self._token)
 
     def cluster(self) -> Tuple[Engine, Cluster, Dict[str, object]]:
-        """The connections of this process, and the request fields that all holds share."""
+        """Returns this process's engine, its cluster for these settings, and the request fields that all holds share."""
         current_engine, connection = engine(), self._connection
         if connection and connection[0] is current_engine:
             return connection
@@ -129,11 +129,11 @@ class BaseLocks:
 
 
 class BaseLock:
-    """What a lock is for blocking users and for those of asyncio."""
+    """The state and logic shared by `Lock` and `AsyncLock`."""
 
     _hold: Optional[Hold] = None
     _is_with_block = False
-    """Whether it was taken by `with`."""
+    """Whether the lock was acquired by a `with` statement."""
 
     def __init__(
         self,
@@ -158,12 +158,12 @@ class BaseLock:
         self._holds: List[Hold] = []
 
     def __del__(self) -> None:
-        """A signal handler can raise an error just before `with` gives the lock back. What `acquire` took is kept."""
+        """Releases the lock if a signal handler raised just before `with` could release it. A lock from `acquire` stays held."""
         if self._is_with_block and self._hold and self._hold.is_in_use:
             self._hold.release()
 
     def __reduce__(self) -> Tuple[object, ...]:
-        """Other processes get the description, and take the lock by themselves."""
+        """Pickles only the lock's options. The receiving process must acquire the lock itself."""
         if self._hold and self._hold.state() in (WAITING, HELD):
             raise TypeError(f"{self}: a held lock cannot be pickled; pass its token, or a lock that is not held")
         return type(self), (self._client, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
@@ -207,35 +207,38 @@ class BaseLock:
             raise loss
 
     def _at_least_remaining(self, hold: Hold) -> float:
-        """Seconds until `at_least` has passed. 0 if the lock is not held."""
+        """Returns the seconds until `at_least` has passed, or 0 if the lock is not held."""
         return max(self._at_least - hold.held_ms() / 1000, 0.0) if self._at_least and hold.state() == HELD else 0.0
 
     def _log_if_lost(self, hold: Hold) -> bool:
-        """Logs a loss during the wait for `at_least`. It is no error, because the work was finished under the lock."""
+        """Logs a loss during the wait for `at_least`, and returns whether there was one.
+
+        Such a loss is not an error, because the work finished under the lock.
+        """
         if hold.state() != LOST:
             return False
         log.warning("at_least was cut short: %s", hold.error())
         return True
 
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
-        """An interrupt, an exit or a cancellation releases the lock at once."""
+        """Releases the lock immediately if `error` is an interrupt, an exit or a cancellation."""
         if self._at_least and self._hold and not self._hold.is_background_release and error and not isinstance(error, Exception):
             self._hold.release()
 
     def _raise_if_forked(self) -> None:
-        """A forked child gives nothing back, but must not take its block for one that had the lock."""
+        """Raises LockLost in a forked child. Its release is a no-op, but its `with` block must not appear to have held the lock."""
         if self._hold and self._hold.is_inherited:
             raise self._hold.error()
 
     def _copy_as(self, lock_type: Type[LockType]) -> LockType:
-        """The same lock, for another use."""
+        """Returns a new, unacquired lock with the same options."""
         return lock_type(self._client, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
 
     def __str__(self) -> str:
         return ", ".join(_lock_name(name) for name in self._names)
 
     def _new_hold(self, actor: Optional[Actor]) -> Hold:
-        """Makes a hold that is not started yet, so that an interrupt at any moment finds it."""
+        """Creates a hold without starting it, so that the caller can release it no matter when an interrupt arrives."""
         current_engine, cluster, fields = self._client.cluster()
         body = {"locks": self._names, **fields}
         if self._metadata:
@@ -251,7 +254,7 @@ class BaseLock:
         return hold
 
     def _attach(self, hold: Hold, is_with_block: bool) -> None:
-        """From now on, this object is about that hold. It has one at a time: of two that come together, the first in the list."""
+        """Makes `hold` this object's current hold, or raises if another one is active. If calls race, the first to append wins."""
         self._holds.append(hold)
         for other in tuple(self._holds):
             if other is hold:
@@ -264,13 +267,13 @@ class BaseLock:
 
 
 def reject_generator(function: Callable[..., object]) -> None:
-    """What a generator does comes after its call, so a lock around the call would protect nothing."""
+    """Raises TypeError for a generator function: its body runs after the call returns, when the lock is already released."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(f"{function.__name__} is a generator, so its body would run without the lock: use `with` inside it")
 
 
 def is_busy(error: LeaseholdError) -> bool:
-    """Whether others have the lock, so that the same request may succeed later."""
+    """Returns whether the acquire failed because of contention, so that a retry may succeed."""
     return isinstance(error, NotAcquired) and error.reason != "deadlock"
 
 
@@ -281,7 +284,7 @@ def _normalize_lock(lock: Named) -> Named:
 
 
 def _normalize_name(name: object) -> str:
-    """Numbers are names, too. The text of anything else may be another one in the next process."""
+    """Accepts strings and integers. Other types are rejected, because their string form may differ between processes."""
     if isinstance(name, str):
         return name
     if isinstance(name, int) and not isinstance(name, bool):
@@ -296,7 +299,7 @@ def _lock_name(lock: Named) -> str:
 
 
 def _check_seconds(**times: float) -> None:
-    """Text and a timedelta cannot be compared with a number."""
+    """Raises TypeError for values that cannot be compared with a number, such as a string or a timedelta."""
     for name, time in times.items():
         try:
             _ = time >= 0

@@ -1,4 +1,4 @@
-"""A request on its way from a hold to a node."""
+"""A request in flight from a hold to a node."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from ._state_machine import Request
 
 
 class Sender(Protocol):
-    """Receives exactly one outcome per call, unless it cancels the call, and never from within `send`."""
+    """The originator of a call. It receives exactly one outcome unless it cancels the call, and never from within `send`."""
 
     def on_response(self, call: Call, status: int, body: object) -> bool:
-        """Returns False if a working node would not have sent this response."""
+        """Handles a response. Returns False if a healthy node would not have sent it."""
 
     def on_failure(self, call: Call, error: Exception) -> None: ...
 
     def on_interruption(self, call: Call) -> None:
-        """The request has to be repeated, although the node is not at fault."""
+        """Reports that the request must be retried, although the node is not at fault."""
 
 
 class Transport(Protocol):
-    """The connection or task that currently has a call."""
+    """The connection or task that is currently responsible for a call."""
 
     def cancel(self, call: Call) -> None:
-        """The response no longer counts."""
+        """Abandons the call. Its response is ignored."""
 
     def on_overdue(self, call: Call) -> None:
-        """The response is overdue, but still counts."""
+        """Reports that the response is overdue. It is still delivered if it arrives."""
 
 
 class Call:
@@ -36,7 +36,7 @@ class Call:
         self.sender, self.request = sender, request
         self.transport: Optional[Transport] = None
         self.number = 0
-        """Its `n` on a WebSocket."""
+        """The request's `n` field on a WebSocket."""
         self.received_at_send = -1
         """How many messages that WebSocket had received when the request was written."""
         self.addresses_tried = 0

@@ -1,4 +1,4 @@
-"""One WebSocket to a node, which carries the requests of any number of holds."""
+"""A WebSocket connection to a node, multiplexing the requests of any number of holds."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from ._state_machine import HOLD_PATH
 from ._token import AccessToken
 
 MESSAGE_BYTES_MAX = 64 << 10
-# This many typical requests fit into one message.
+# The maximum number of requests per message. This many typical requests fit within MESSAGE_BYTES_MAX.
 BATCH_MAX = 256
 HANDSHAKE_S_MAX = 10.0
-# A handshake that takes longer is reported as stalled, at this interval.
+# A handshake is reported as stalled after this long, and again at the same interval.
 STALL_S = 1.0
 TOKEN_REVOKED = 1008
 
-# It raises on NaN, and `encode` on a lone surrogate. A node would close the shared connection for either.
+# Raises on NaN, as `str.encode` does on a lone surrogate. Sending either would make the node close the shared connection.
 _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
 
 class TokenReplaced(Exception):
-    """The upgrade was rejected with 401, and there is a newer token."""
+    """The upgrade was rejected with 401, and a newer access token is available."""
 
 
 class ChannelOwner(Protocol):
@@ -36,10 +36,10 @@ class ChannelOwner(Protocol):
     def on_success(self) -> None: ...
 
     def on_stall(self, call: Call) -> None:
-        """The handshake is slow, and this call waits for it."""
+        """Reports that `call` is blocked on a slow handshake."""
 
     def on_end(self, channel: Channel, calls: List[Call], error: Exception) -> None:
-        """The connection broke or never opened. These calls have no outcome yet."""
+        """Reports that the connection broke or never opened. `calls` have no outcome yet."""
 
     def post(self, call: Call) -> None: ...
 
@@ -47,13 +47,13 @@ class ChannelOwner(Protocol):
 
 
 class Channel:
-    """Calls may be sent before the connection is open, and then wait for it."""
+    """A WebSocket connection. Calls sent before it is open are queued until the handshake completes."""
 
     def __init__(self, owner: ChannelOwner, dialer: Dialer, token: AccessToken) -> None:
         self.is_open = False
         """Whether the node's first message has arrived."""
         self.is_retired = False
-        """If set, it takes no new calls, and closes after the last open one."""
+        """Whether the channel is draining: it accepts no new calls, and closes when the last one completes."""
         self.calls: Dict[int, Call] = {}
         self._owner, self._token, self._token_sent = owner, token, token.value
         self._loop = asyncio.get_running_loop()
@@ -142,7 +142,7 @@ class Channel:
             if self._writer:
                 if self.is_open:
                     self._write(frame(CLOSE, NORMAL_CLOSURE))
-                self._writer.transport.abort()  # `close` would wait for a node that may hang.
+                self._writer.transport.abort()  # `close` could block on a hung node.
 
     def _write(self, data: bytes) -> None:
         if self._writer and not self._writer.is_closing():
@@ -190,7 +190,7 @@ class Channel:
             self._write(b"".join([self._encode(calls[start : start + BATCH_MAX]) for start in range(0, len(calls), BATCH_MAX)]))
 
     def _encode(self, calls: List[Call]) -> bytes:
-        """Returns the frames for these calls. A request that fits no message, or is not valid JSON, is posted instead."""
+        """Returns the frames for these calls. A request that is too large for a message, or not serializable, is sent as a POST instead."""
         batch: List[Any] = []
         for call in calls:
             call.received_at_send = self._received_count

@@ -1,4 +1,4 @@
-"""A clock that goes on while the machine sleeps, and never goes back. It counts milliseconds."""
+"""A monotonic clock, in milliseconds, that keeps running while the machine is suspended."""
 
 from __future__ import annotations
 
@@ -7,22 +7,23 @@ import threading
 import time
 from typing import Callable, Tuple
 
-# Two clocks are never read at the same moment, and this must not add up. No machine sleeps for such a short time.
+# Wall clock gains up to this size are treated as jitter: the two clocks are never read at the same instant, and that error must not
+# accumulate. No real suspend is this short.
 JITTER_MS = 50.0
 
 
 class SuspendAwareClock:
-    """The monotonic clock, and whatever the wall clock gains on it.
+    """The monotonic clock plus any time that the wall clock gains on it.
 
-    The larger of the two would not do: after a correction of the wall clock, a dead lock would come alive.
+    Using the maximum of the two clocks would be unsafe: setting the wall clock back would revive an expired lock.
     """
 
     def __init__(self, read: Callable[[], Tuple[float, float]]) -> None:
         self._read = read
         monotonic, wall = read()
         self._offsets = wall - monotonic, 0.0
-        """How far the wall clock is ahead, and how long the machine has slept."""
-        self._mutex = threading.RLock()  # A signal handler may come in between, and finds a pair that is true.
+        """The wall clock's offset from the monotonic clock, and the total time spent suspended."""
+        self._mutex = threading.RLock()  # Reentrant for signal handlers, which always see a consistent `_offsets` pair.
 
     def now(self) -> float:
         with self._mutex:
@@ -37,7 +38,7 @@ class SuspendAwareClock:
 
 
 def system_clock() -> Callable[[], float]:
-    """Linux, macOS and Windows have a clock that counts sleep. Elsewhere the wall clock tells of it."""
+    """Returns a clock that includes suspend time. Linux, macOS and Windows provide one; elsewhere the wall clock reveals a suspend."""
     if sys.platform == "win32":
         return lambda: time.monotonic() * 1000
     clock_id = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None)
@@ -45,6 +46,6 @@ def system_clock() -> Callable[[], float]:
         if clock_id is not None:
             time.clock_gettime(clock_id)
             return lambda: time.clock_gettime(clock_id) * 1000
-    except OSError:  # an old kernel
+    except OSError:  # Old kernels do not support this clock.
         pass
     return SuspendAwareClock(lambda: (time.monotonic() * 1000, time.time() * 1000)).now

@@ -1,4 +1,4 @@
-"""The configured nodes, and the choice of the one at which new holds start."""
+"""Tracks the configured nodes, and selects the one that new holds try first."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ from ._resolver import Address, Host
 from ._route import Route
 from ._token import AccessToken
 
-# Nodes move to other addresses, also those to which there is no connection now.
+# How often all host names are re-resolved. A node's address can change even while the client is not connected to it.
 RESOLVE_INTERVAL_S = 60.0
 SEARCH_BACKOFF_S_MIN, SEARCH_BACKOFF_S_MAX = 1.0, 30.0
 
 
 class Cluster:
-    """All but the constructor is for the thread of the engine."""
+    """The connections to one cluster. Except for the constructor, all methods must run on the engine thread."""
 
     def __init__(self, nodes: Sequence[Node], token: AccessToken, on_socket: Callable[[socket.socket], None]) -> None:
         self.nodes = nodes
         self.first = random.randrange(len(nodes))
-        """The node at which new holds start."""
+        """The index of the node that new holds try first."""
         self.is_on_leader = False
-        """Whether that node reports that it is the leader."""
+        """Whether node `first` reports that it is the leader."""
         self.starting = Limiter(_limits.STARTING_FALLBACK_MAX)
         self.long_polls = Limiter(_limits.LONG_POLLS_MAX)
         self.releases = PendingReleases()
         self.next_notice_at = 0.0
-        """When the next long wait may be reported, by the clock of the event loop."""
+        """The earliest event loop time at which another long wait may be logged."""
         self._token, self._on_socket = token, on_socket
         self._routes = [Route(Host(node.host, node.port), partial(self._new_endpoint, number)) for number, node in enumerate(nodes)]
         self._resolve_at_ms = -math.inf
@@ -89,7 +89,7 @@ class Cluster:
         if endpoint.is_fallback:
             self.starting.limit, self.is_on_leader = _limits.STARTING_FALLBACK_MAX, False
         elif self.is_on_leader:
-            # The pause keeps growing while a node claims to be the leader but serves no request.
+            # The backoff is reset only here, so it keeps growing while a node claims to be the leader but serves no requests.
             self._search_backoff_s = SEARCH_BACKOFF_S_MIN
             if self._search_timer:
                 self._search_timer.cancel()
@@ -117,7 +117,7 @@ class Cluster:
                 endpoint.close()
 
     def _search_for_leader(self) -> None:
-        """Connects to all other addresses. Their first messages arrive at `on_message`."""
+        """Connects to all other endpoints. The first message from each reports whether it is the leader; see `on_message`."""
         current, self._search_timer = self.current_endpoint(), None
         if self.is_on_leader or current is None or current.channel is None:
             return

@@ -13,7 +13,7 @@ Stream = Tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class ConnectFailed(Exception):
-    """No connection was established, so the request can go to another address of the same host name."""
+    """No connection was established, so the request can be retried on another address of the same host."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(str(error))

@@ -1,4 +1,4 @@
-"""One IP address of a node. Requests use its WebSocket if the upgrade works, and plain requests otherwise."""
+"""One IP address of a node. Requests use its WebSocket, and fall back to plain HTTP if the upgrade fails."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ._http_pool import HttpPool
 from ._token import AccessToken
 
 UPGRADE_RETRY_S = 10.0
-# The minimum time between two connections that are opened because an address misbehaves.
+# The minimum interval between reconnects to a failing endpoint.
 RECONNECT_INTERVAL_S = 1.0
 
 
@@ -27,15 +27,15 @@ class EndpointObserver(Protocol):
     def on_fault(self, endpoint: Endpoint) -> None: ...
 
     def reroute(self, endpoint: Endpoint, call: Call, error: Exception) -> None:
-        """Sends the call to another address of the same host name, or fails it."""
+        """Sends the call to another address of the same host, or fails it if all have been tried."""
 
 
 class Endpoint:
     def __init__(self, observer: EndpointObserver, node: int, dialer: Dialer, token: AccessToken) -> None:
         self.node = node
-        """The index among the configured nodes."""
+        """The index of the node in `Cluster.nodes`."""
         self.is_fallback = False
-        """Whether requests bypass the WebSocket. Upgrades then run in the background."""
+        """Whether requests use plain HTTP instead of the WebSocket. If so, the upgrade is retried in the background."""
         self.pool = HttpPool(dialer, token)
         self.failed_at = -math.inf
         self._observer, self._dialer, self._token = observer, dialer, token
@@ -46,7 +46,7 @@ class Endpoint:
 
     @property
     def channel(self) -> Optional[Channel]:
-        """The WebSocket that takes new calls. It may still be connecting."""
+        """The WebSocket that accepts new calls. It may still be connecting."""
         return None if self._channel is None or self._channel.is_retired else self._channel
 
     def send(self, call: Call) -> None:
@@ -59,7 +59,7 @@ class Endpoint:
             channel.send(call)
 
     def upgrade(self) -> Optional[Channel]:
-        """Opens a WebSocket, unless there is one or an upgrade has failed recently."""
+        """Opens a WebSocket, unless one exists or an upgrade failed recently."""
         now = self._loop.time()
         if self.channel is None and (not self.is_fallback or now >= self._upgraded_at + self._retry_s):
             self._upgraded_at, self._retry_s = now, UPGRADE_RETRY_S
@@ -70,16 +70,16 @@ class Endpoint:
         call.transport = _PostTransport(self, self._loop.create_task(self._post(call)))
 
     def close(self) -> None:
-        """Closes the connections once their open requests have ended."""
+        """Closes idle HTTP connections, and closes the WebSocket once its in-flight requests complete."""
         self.pool.close_idle()
         channel = self.channel
         if channel and (channel.is_open or not channel.calls):
             channel.retire()
 
     def demote(self, channel: Optional[Channel]) -> None:
-        """Records that a request was late or got a bad response, on `channel` if it used an open WebSocket."""
+        """Records a timeout or a bad response. `channel` is the open WebSocket that the request used, if any."""
         if channel is not None and channel.is_retired:
-            return  # Its remaining requests are no evidence against the connection that replaced it.
+            return  # Failures on a retired channel do not count against its replacement.
         self.failed_at = self._loop.time()
         # Behind a load balancer, a new connection may reach another node.
         if self.failed_at >= self._replaced_at + RECONNECT_INTERVAL_S:
@@ -98,7 +98,7 @@ class Endpoint:
         self._observer.on_success(self)
 
     def on_stall(self, call: Call) -> None:
-        """Posts one call. A response shows that a proxy blocks the upgrade, and that the node itself does not hang."""
+        """Sends one call as a POST. A response shows that the node is not hung, and that a proxy is blocking the upgrade."""
         if self._channel and self._loop.time() >= self._probed_at + RECONNECT_INTERVAL_S:
             self._probed_at = self._loop.time()
             self._channel.cancel(call)
@@ -118,7 +118,7 @@ class Endpoint:
                 call.sender.on_interruption(call)
         elif channel.is_open or isinstance(error, TimeoutError):
             if channel.is_open and self._loop.time() < self.failed_at + RECONNECT_INTERVAL_S:
-                self.is_fallback = True  # Something keeps corrupting the WebSocket, and reconnecting would not help.
+                self.is_fallback = True  # Repeated protocol errors: reconnecting would not help.
             self.demote(None)
             for call in calls:
                 call.sender.on_failure(call, error)
@@ -127,7 +127,7 @@ class Endpoint:
             self._post_waiting(calls)
 
     def _post_waiting(self, calls: List[Call]) -> None:
-        """Posts calls that were waiting for the handshake. Long polls are repeated instead, because plain ones are limited."""
+        """Sends calls that were waiting for the handshake as POSTs. Long polls are retried instead, so that their limit applies."""
         for call in calls:
             if call.request.wait:
                 call.transport = None
@@ -164,7 +164,7 @@ class Endpoint:
 
 
 class _PostTransport:
-    """The carrier of a plain request."""
+    """The transport of a plain HTTP request."""
 
     def __init__(self, endpoint: Endpoint, task: "asyncio.Task[None]") -> None:
         self._endpoint, self._task = endpoint, task

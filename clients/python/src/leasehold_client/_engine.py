@@ -1,7 +1,7 @@
-"""What carries the holds of this process: one thread with an event loop, for blocking users and for those of asyncio.
+"""The engine: one background thread with an event loop that runs all holds of this process, for the blocking and asyncio APIs.
 
-So a lock is kept while a thread computes, and while an event loop is blocked. A forked child gets an engine of its own: it must not touch
-anything of its parent's, and does not have its thread.
+Locks are therefore renewed even while application threads are busy or their event loop is blocked. A forked child creates its own engine,
+because it does not inherit the thread and must not touch the parent's state.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from ._threads import start_thread, unpatched
 from ._timers import Timers
 from .errors import LeaseholdError
 
-# How long an exit waits for releases. It allows for one unresponsive node, which costs up to 2.5 s.
+# How long an exit waits for releases. This leaves time to fail over from one unresponsive node, which takes up to 2.5 s.
 SHUTDOWN_S_MAX = 3.0
 ID_BATCH_SIZE = 32
 
 
 class ActiveHold(Protocol):
-    """A hold."""
+    """The interface that the engine needs to release a hold at exit."""
 
     done: Latch
 
@@ -38,7 +38,7 @@ class ActiveHold(Protocol):
 
 
 class _Loop(asyncio.SelectorEventLoop):
-    """Its timers go by the clock that counts sleep. That is also one that tests with a frozen time leave alone."""
+    """An event loop whose clock includes suspend time. The clock is also unaffected by application tests that freeze time."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         super().__init__(unpatched("selectors", "DefaultSelector")())
@@ -49,44 +49,45 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 class Engine:
-    """Everything here but `call`, `now` and `end` is for its own thread."""
+    """Runs the holds. Holds, clusters and timers belong to the engine thread; other threads submit work through `call`."""
 
     def __init__(self) -> None:
         self.now = system_clock()
         self.client_id = secrets.token_hex(8)
-        """Names this process to the cluster, which finds deadlocks with it."""
+        """Identifies this process to the cluster, for deadlock detection."""
         self._process, self._is_inherited = os.getpid(), False
         self.loop = _Loop(lambda: self.now() / 1000)
         self.timers = Timers(self.loop)
         self._mailbox = Mailbox(self.loop)
         self._random_digits = ""
         self.clusters: Dict[Hashable, Cluster] = {}
-        """By their settings: programs may make `Locks` for each use."""
+        """Keyed by settings, so that a program that creates a `Locks` for each use still shares connections."""
         self._holds: Set[ActiveHold] = set()
         self._sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
         self._is_ticking = False
         self._thread_exits: List[Latch] = []
-        """One for each thread, set at its end. The first thread runs the loop."""
+        """One latch per started thread, set when it exits. Only the first thread runs the loop."""
 
     @property
     def is_inherited(self) -> bool:
-        """Whether this process is a forked child of the one that the engine belongs to."""
+        """Whether this engine was inherited from a parent process through a fork."""
         return self._is_inherited or os.getpid() != self._process
 
     def start(self) -> None:
-        """May be called by several at once, and again after an interrupt."""
+        """Starts the engine thread. Safe to call concurrently, and again after an interrupt."""
         if not self._thread_exits:
             start_thread(self._run)
 
     def call(self, function: Callable[[], object]) -> None:
-        """Has it run in the thread of the engine. After the end of the program, and in a forked child, nothing happens."""
+        """Schedules `function` on the engine thread. Has no effect after shutdown or in a forked child."""
         if not self.is_inherited:
             self._mailbox.put(function)
 
     def new_id(self) -> str:
-        """Reading random bytes releases the GIL, so one read serves many holds.
+        """Returns a random hold id.
 
-        The rest is discarded in the next pass of the loop: processes restored from one snapshot must not share ids.
+        Random bytes are read in batches, because each read releases the GIL. Unused bytes are discarded in the next loop iteration, so that
+        processes restored from the same snapshot do not share ids.
         """
         if not self._random_digits:
             self._random_digits = secrets.token_hex(16 * ID_BATCH_SIZE)
@@ -107,7 +108,7 @@ class Engine:
         self._sockets.add(connection)
 
     def shutdown(self) -> None:
-        """Gives everything back, as the program ends."""
+        """Releases all holds and stops the engine. Called at exit."""
         holds = list(self._holds)
         for hold in holds:
             hold.release()
@@ -119,7 +120,7 @@ class Engine:
             exited.wait(SHUTDOWN_S_MAX)
 
     def abandon(self) -> None:
-        """In a forked child: it writes nothing to the sockets of its parent, and does not keep them open."""
+        """Disables the engine in a forked child, and closes the inherited sockets without writing to them."""
         self._is_inherited = True
         for connection in list(self._sockets):
             try:
@@ -140,35 +141,35 @@ class Engine:
             cluster.close()
         for task in asyncio.all_tasks(self.loop):
             task.cancel()
-        self.loop.call_soon(self.loop.call_soon, self.loop.stop)  # A cancelled task closes its socket in the second pass.
+        self.loop.call_soon(self.loop.call_soon, self.loop.stop)  # A cancelled task needs two iterations to close its socket.
 
     def _tick(self) -> None:
-        """Wakes the loop each second, because the machine may have slept. So whoever held a lock then soon hears of its loss."""
+        """Wakes the loop every second while there are holds, so that a lock that expired during a suspend is reported promptly."""
         self._is_ticking = bool(self._holds)
         if self._is_ticking:
             self.loop.call_later(1, self._tick)
 
 
 _engines: Dict[int, Engine] = {}
-"""That of this process, once it has one, by the process id."""
+"""Engines by process id. Each is created on first use."""
 _inherited_engines: List[Engine] = []
 _is_exiting = False
 
 
 def engine() -> Engine:
-    """The engine of this process."""
+    """Returns this process's engine, starting it if necessary."""
     if _is_exiting:
         if threading.current_thread().daemon:
-            raise SystemExit  # It is about to be stopped anyway, and nobody wants to read of that.
+            raise SystemExit  # Daemon threads are about to be stopped anyway, so exit without a traceback.
         raise LeaseholdError(
             "cannot acquire a lock: the program is exiting and has already released its locks. "
             "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
         )
     process = os.getpid()
     if process not in _engines:
-        _abandon_inherited_engines()  # Programs that embed Python, such as uWSGI, may fork without its hooks.
+        _abandon_inherited_engines()  # Programs that embed Python, such as uWSGI, may skip its fork hooks.
         created = Engine()
-        # Of two threads, or of a thread and its signal handler, one is first.
+        # Another thread or a signal handler may have created an engine first.
         if _engines.setdefault(process, created) is not created:
             created.loop.close()
     current = _engines[process]
@@ -177,7 +178,6 @@ def engine() -> Engine:
 
 
 def _abandon_inherited_engines() -> None:
-    """Leaves the engines of the processes from which this one was forked."""
     for process, inherited in tuple(_engines.items()):
         if process != os.getpid():
             inherited.abandon()

@@ -19,7 +19,7 @@ _ACCEPT_SUFFIX = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 
 class ProtocolError(Exception):
-    """The peer sent something that no node sends."""
+    """The peer sent data that a Leasehold node would never send."""
 
     def __init__(self, problem: str) -> None:
         super().__init__(f"{problem} on the WebSocket: is this a Leasehold node?")

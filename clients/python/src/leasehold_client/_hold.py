@@ -1,4 +1,4 @@
-"""Carries one hold: between its core, the connections, and the user, who may be in any thread."""
+"""Drives one hold: connects its state machine to the cluster and to the user, who may be on any thread."""
 
 from __future__ import annotations
 
@@ -16,77 +16,78 @@ from ._state_machine import FAILED, FIRST_ATTEMPT_MS, HELD, LOST, RELEASED, UNRE
 from ._timers import Bucket
 from .errors import LeaseholdError
 
-# So ends a wait whose client was away for too long, for example asleep. It begins anew.
+# A queued hold is lost for these reasons if the client was inactive for too long, as in a suspend. The wait then restarts.
 RESTART_REASONS = ("expired", "unknown")
 
 
 class Hold:
-    """Only the thread of the engine changes the core. The others read what it has published, and leave a note of what they see and want.
+    """One acquisition of a set of locks, from the first request to the release.
 
-    So nobody waits for a mutex: see `Latch`.
+    Only the engine thread modifies the state machine. Other threads read the published state, and set flags to request a release or report
+    an expiry. No mutex is needed; `Latch` explains why that matters.
     """
 
     def __init__(
         self, engine: Engine, cluster: Cluster, fields: Dict[str, object], names: Sequence[str], ttl: float, timeout: Optional[float]
     ) -> None:
-        """Times are in milliseconds. With a `timeout` of 0, nothing is waited for."""
+        """Times are in milliseconds. A `timeout` of 0 is a try-lock."""
         self.settled = Latch()
-        """Set once the locks are held, or not to be had."""
+        """Set once the acquire has succeeded or failed."""
         self.notice_ready = Latch()
-        """Set once there is a `notice`, and at the latest when the hold is settled."""
+        """Set once `notice` is available or the hold is settled, whichever is first."""
         self.notice = ""
-        """Why the wait is taking long. The user's thread logs it, because a slow log handler must not delay renewals."""
+        """The reason for a long wait. The user's thread logs it, because a slow log handler must not delay renewals."""
         self.granted_at = 0.0
-        """When the client learned of the grant."""
+        """When the client received the grant."""
         self.done = Latch()
-        """Set once nothing is left to do, such as to give them back."""
+        """Set once the hold has ended and its release, if any, has finished."""
         self.lost = Latch()
-        """Set if the locks were held and are lost."""
+        """Set if the locks are lost after being granted."""
         self.is_in_use, self._is_expired = True, False
-        """The notes. The second one: the user has seen the end of the time."""
+        """Flags set by user threads: `is_in_use` is cleared on release, and `_is_expired` is set when the user observes the expiry."""
         self.is_background_release = False
         """Whether the user has released the locks without waiting for the confirmation."""
         self._release_at = -math.inf
-        """A background release waits for `at_least` until then."""
+        """The earliest time for a background release, as required by `at_least`."""
         self._engine, self._cluster, self._fields, self._names, self._ttl = engine, cluster, fields, names, ttl
         self._should_wait = timeout != 0
         self._published = WAITING, 0.0
-        """The state, and until when the locks are held."""
+        """The state and the local deadline, as published for user threads."""
         self._created_at = engine.now()
         self._wait_deadline = math.inf if timeout is None else self._created_at + (timeout or FIRST_ATTEMPT_MS)
         self._calls: Dict[int, Call] = {}
-        """By request number."""
+        """In-flight calls by request number."""
         self._is_starting = self._uses_long_polls = False
-        """Whether it has or awaits a turn in `Cluster.starting`, and in `Cluster.long_polls`."""
+        """Whether the hold has or is queued for a slot in `Cluster.starting` and `Cluster.long_polls`, respectively."""
         self._timer: Optional[Bucket] = None
         self._timer_at = self._notice_at = math.inf
         self._notice_task: Optional["asyncio.Task[None]"] = None
         self._reset_machine(self._created_at)
 
     def start(self) -> None:
-        """Sends the first request. Whoever may give up must know this hold before."""
+        """Starts the acquire. The caller must store the hold first, so that it can release it if interrupted."""
         self._engine.call(self._start)
 
     @property
     def tokens(self) -> Mapping[str, int]:
-        """The fencing tokens by the names of the locks."""
+        """The fencing tokens by lock name."""
         return dict(zip(self._names, map(int, self._machine.tokens)))
 
     @property
     def is_inherited(self) -> bool:
-        """Whether the hold is that of a parent process."""
+        """Whether the hold was inherited from a parent process through a fork."""
         return self._engine.is_inherited
 
     @property
     def is_removed(self) -> bool:
-        """Whether the cluster has nothing of it any more, as a node has said."""
+        """Whether the hold is known not to exist in the cluster."""
         return self._machine.is_removed
 
     def state(self) -> str:
-        """How things are by the clock, which the thread of the engine may see later."""
+        """Returns the current state. It reads the clock, so it can detect an expiry before the engine thread does."""
         if self._engine.is_inherited:
             return LOST
-        now = self._engine.now()  # first, because the time may be renewed at any moment
+        now = self._engine.now()  # Read before the deadline, which a renewal may extend at any moment.
         state, local_deadline = self._published
         if state == HELD and not self.is_background_release and (self._is_expired or now >= local_deadline):
             if not self._is_expired:
@@ -97,38 +98,38 @@ class Hold:
         return RELEASED if state in (WAITING, HELD) and not self.is_in_use else state
 
     def remaining_ms(self) -> float:
-        """For how many milliseconds the locks are still held, if nothing renews them."""
+        """Returns the milliseconds until the local deadline, or 0 if the locks are not held."""
         return max(self._published[1] - self._engine.now(), 0.0) if self.state() == HELD else 0.0
 
     def held_ms(self) -> float:
-        """Milliseconds since the grant."""
+        """Returns the milliseconds since the grant."""
         return self._engine.now() - self.granted_at
 
     def error(self) -> LeaseholdError:
-        """Why the locks are not held."""
+        """Returns the exception that explains why the locks are not held."""
         if self.is_inherited:
             return lock_lost(self._names, "forked")
         return hold_error(self._machine, self.state(), self._names, self._cluster, self._node_offset)
 
     def acquire_error(self) -> Optional[LeaseholdError]:
-        """Why a settled hold was never granted. None if it was."""
+        """Returns why a settled hold was never granted, or None if it was granted."""
         return None if self._machine.tokens else self.error()
 
     def release(self) -> None:
-        """Gives the locks back, or gives up the wait. It returns at once: `over` tells when it is done."""
+        """Releases the locks or cancels the wait. Returns immediately; `done` is set on completion."""
         self._release_at = -math.inf
         self.is_in_use = False
         self._engine.call(self.step)
 
     def release_in_background(self, at_least: float) -> None:
-        """Like `release`, but later acquires of these locks wait for it. The locks are kept until `at_least` after the grant."""
+        """Like `release`, but later acquires of these locks wait for it. The locks stay held until `at_least` ms after the grant."""
         if self.is_in_use:
             self._release_at = self.granted_at + at_least if at_least and self._published[0] == HELD else -math.inf
         self.is_background_release, self.is_in_use = True, False
         self._engine.call(self.step)
 
     def step(self) -> None:
-        """Does what is due. In the thread of the engine, as all that follows."""
+        """Advances the hold. This method and all below it run on the engine thread."""
         self._advance(self._apply_user_flags())
 
     def wake(self, _cause: object = None) -> None:
@@ -146,7 +147,7 @@ class Hold:
         if is_valid:
             self._advance(now)
         else:
-            self.wake()  # The caller first demotes the address, so the next request goes to another one.
+            self.wake()  # Deferred, so that the caller demotes the endpoint before the next request is sent.
         return is_valid
 
     def on_failure(self, call: Call, error: Exception) -> None:
@@ -160,7 +161,7 @@ class Hold:
             self.step()
 
     def _remove_call(self, call: Call) -> bool:
-        """Returns False if the call was cancelled."""
+        """Stops tracking `call`. Returns False if it was already cancelled."""
         if self._calls.get(call.request.number) is not call:
             return False
         del self._calls[call.request.number]
@@ -168,7 +169,7 @@ class Hold:
 
     def _reset_machine(self, now: float) -> None:
         self._node_offset = 0
-        """The configured node that is the core's node 0."""
+        """The index in `Cluster.nodes` of the state machine's node 0."""
         self._machine = StateMachine(
             self._fields, nodes=len(self._cluster.nodes), ttl=self._ttl, wait=self._should_wait, timeout=self._wait_deadline - now, now=now
         )
@@ -179,7 +180,7 @@ class Hold:
         self.step()
 
     def _apply_user_flags(self) -> float:
-        """Has the core know what the user's side has seen and wants. Returns the time."""
+        """Passes an expiry or a release from user threads to the state machine. Returns the current time."""
         now = self._engine.now()
         if self._is_expired:
             self._machine.expire(now)
@@ -204,7 +205,7 @@ class Hold:
             self._is_starting = False
             cluster.starting.release(self)
             if machine.state == FAILED and machine.reason == "unreachable":
-                cluster.starting.admit_all()  # The others would otherwise fail one batch at a time.
+                cluster.starting.admit_all()  # Otherwise the queued holds would fail one batch at a time.
         if machine.is_done:
             self._finish()
         else:
@@ -219,7 +220,7 @@ class Hold:
         self._publish(now)
 
     def _try_start(self, now: float) -> float:
-        """Permits the first request, unless the hold has to wait for its turn or a release. Returns when to check again at the latest."""
+        """Allows the first request, unless the hold must wait for a slot or a pending release. Returns the latest time to check again."""
         machine, cluster = self._machine, self._cluster
         release = cluster.releases.find_blocking(self._lock_keys()) if cluster.releases.pending and not self._is_starting else None
         if release:
@@ -250,7 +251,7 @@ class Hold:
                 self._node_offset = (cluster.first - machine.node) % nodes
             if machine.state in (WAITING, HELD):
                 machine.may_long_poll = self._may_long_poll((self._node_offset + machine.node) % nodes)
-        # The core awaits each request, so it has at most one to send.
+        # The state machine has one current request at a time, so a single call is enough.
         request = machine.next_request(now)
         if request:
             node = (self._node_offset + request.node) % nodes
@@ -261,7 +262,10 @@ class Hold:
             cluster.send(node, call)
 
     def _may_long_poll(self, node: int) -> bool:
-        """On the plain path, a queued hold keeps its turn until the grant. A held lock gets one per request, if no hold waits for it."""
+        """Returns whether the next request to `node` may be a long poll. Only the HTTP fallback limits them.
+
+        A queued hold keeps its slot until the grant. A held lock gets a slot per request, and only if no other hold is waiting for one.
+        """
         is_fallback = self._cluster.is_fallback(node)
         if is_fallback and self._machine.state == WAITING:
             self._uses_long_polls = True
@@ -275,7 +279,7 @@ class Hold:
         self._cluster.long_polls.release(self)
 
     def _cancel_calls(self) -> None:
-        """Cancels the calls whose responses no longer count."""
+        """Cancels the calls that the state machine no longer tracks."""
         for number in self._calls.keys() - self._machine.in_flight.keys():
             call = self._calls.pop(number)
             if call.transport:
@@ -286,7 +290,7 @@ class Hold:
         return [(namespace, name) for name in self._names]
 
     def _set_timer(self, at: float, now: float) -> None:
-        """An earlier timer stays: an extra step is harmless, and most holds end before it."""
+        """Sets the timer, unless an earlier one is pending: an extra step is harmless, and most holds end before it fires."""
         if at < self._timer_at:
             self._cancel_timer()
             self._timer, self._timer_at = self._engine.timers.add(max(at, now), self), at
@@ -297,7 +301,7 @@ class Hold:
             self._timer, self._timer_at = None, math.inf
 
     def _check_notice(self, now: float) -> float:
-        """Starts to explain a long wait, if that is due. Returns when to check again, apart from the hold's other steps."""
+        """Starts building the notice for a long wait, if it is due. Returns when to wake up for it."""
         if now < self._notice_at:
             return self._notice_at
         if (self._machine.has_response or self._machine.failure[1]) and claim_notice(self._cluster):

@@ -1,4 +1,4 @@
-"""HTTP/1.1 messages: request heads, and responses in every framing that a proxy may choose."""
+"""Minimal HTTP/1.1: builds request heads, and parses responses in any framing that a proxy may use."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.(\d) +(\d{3})\b")
 class Head(NamedTuple):
     status: int
     headers: Dict[str, str]
-    """By lower-case name. Repeated headers are joined with commas."""
+    """Keyed by lowercase name. Repeated headers are joined with commas."""
     is_persistent: bool
 
 
@@ -29,7 +29,7 @@ def request_head(method: str, node: Node, path: str, token: str, headers: str) -
 
 
 async def read_head(reader: asyncio.StreamReader) -> Head:
-    """Skips interim responses, except 101."""
+    """Reads the status line and headers. Skips interim responses other than 101."""
     while True:
         line = await reader.readline()
         if not line:

@@ -1,4 +1,4 @@
-"""Plain requests to one IP address, each a POST on a pooled connection. Every request is safe to repeat."""
+"""The HTTP fallback: POST requests to one IP address over pooled connections. Every request is safe to retry."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from ._semaphore import FifoSemaphore
 from ._token import AccessToken
 
 IDLE_CONNECTIONS_MAX = 16
-# Firewalls drop idle connections silently. This is below all their common timeouts.
+# Firewalls drop idle connections silently. This is shorter than their common timeouts.
 IDLE_S_MAX = 15.0
-# Concurrent requests, not counting long polls.
+# The maximum number of concurrent requests, excluding long polls.
 SHORT_REQUESTS_MAX = 50
 
 
@@ -23,12 +23,12 @@ class HttpPool:
         self._dialer, self._token = dialer, token
         self._loop = asyncio.get_running_loop()
         self._idle: List[Tuple[float, Stream]] = []
-        """With the time of their last use, oldest first."""
+        """Idle connections with the time of their last use, oldest first."""
         self._expiry_timer: Optional[asyncio.TimerHandle] = None
         self._short_requests = FifoSemaphore(SHORT_REQUESTS_MAX)
 
     async def post(self, path: str, body: bytes, *, is_long_poll: bool) -> Tuple[int, object]:
-        """Returns the status and the JSON, which is None if the body is not JSON."""
+        """Returns the status and the parsed body, which is None if the body is not JSON."""
         if is_long_poll:
             return await self._post(path, body)
         async with self._short_requests:
@@ -59,7 +59,7 @@ class HttpPool:
             try:
                 return await self._exchange(stream, message)
             except OSError:
-                break  # The peer may have closed the idle connection just now, which is no failure of the node.
+                break  # The peer may have just closed the idle connection, which is not a node failure.
         return await self._exchange(await self._dialer.connect(), message)
 
     async def _exchange(self, stream: Stream, message: bytes) -> Tuple[int, bytes]:

@@ -1,4 +1,4 @@
-"""How threads wait for each other without a mutex."""
+"""Synchronization between threads without a mutex."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from ._threads import new_wake_queue
 
 
 class Latch:
-    """An event that is set once, and for good.
+    """A one-shot event that is safe to use from signal handlers.
 
-    A signal handler runs in the main thread, between any two steps of it, and may raise an error there. It would wait for ever for a mutex
-    that its own thread has, and after its error nobody would give that back. So threads of users share no mutex with each other, nor with
-    the engine: not even the one within an Event.
+    A signal handler can run, and raise, between any two bytecodes of the main thread. It would deadlock on a mutex that the thread already
+    holds, and its exception could leave a mutex locked. User threads therefore share no mutex with each other or with the engine, not even
+    the one inside `threading.Event`.
     """
 
     __slots__ = ("is_set", "_callbacks")
@@ -30,7 +30,7 @@ class Latch:
                 self._callbacks.pop(callback, None)
 
     def add_callback(self, callback: Callable[[object], object]) -> None:
-        """Has it called once this is set, in whichever thread, maybe twice."""
+        """Calls `callback` once the latch is set. It may run on any thread, and may run twice."""
         self._callbacks[callback] = None
         if self.is_set:
             callback(self)

@@ -1,13 +1,13 @@
-"""Limits on concurrent requests, and the order in which holds get their turn."""
+"""Limits on concurrent requests, and a FIFO limiter that enforces them."""
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from typing import Protocol, Set
 
-# Holds that await their first response. In a larger burst, responses would be late and every hold would repeat its request.
+# The maximum number of holds awaiting their first response. A larger burst would cause timeouts, and every hold would retry.
 STARTING_MAX, STARTING_FALLBACK_MAX = 512, 50
-# Each plain long poll uses a connection, and therefore a file descriptor.
+# Each long poll over plain HTTP uses a connection, and therefore a file descriptor.
 LONG_POLLS_MAX = 100
 
 
@@ -16,7 +16,7 @@ class Waiter(Protocol):
 
 
 class Limiter:
-    """Gives a turn to at most `limit` holds. A freed turn goes to the hold that has waited longest."""
+    """Grants a slot to at most `limit` holds. A freed slot goes to the hold that has waited longest."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
@@ -28,7 +28,7 @@ class Limiter:
         return len(self._active) < self.limit and not self._queue
 
     def try_acquire(self, hold: Waiter) -> bool:
-        """Returns whether the hold has a turn. If not, it is queued, and woken once it has one."""
+        """Returns whether the hold has a slot. If not, the hold is queued, and woken when it gets one."""
         if hold in self._active:
             return True
         if self._queue or len(self._active) >= self.limit:
@@ -38,7 +38,7 @@ class Limiter:
         return True
 
     def release(self, hold: Waiter) -> None:
-        """Frees the hold's turn, or removes it from the queue."""
+        """Frees the hold's slot, or removes the hold from the queue."""
         self._active.discard(hold)
         if self._queue:
             self._queue.pop(hold, None)

@@ -8,7 +8,7 @@ from typing import Callable, Deque
 
 
 class Mailbox:
-    """Runs functions in the order of `put`. It uses no mutex, and an exception between any two steps of `put` blocks no later call."""
+    """Runs functions in FIFO order. It uses no mutex, so an exception at any point in `put` cannot block later calls."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
@@ -19,7 +19,7 @@ class Mailbox:
         """The last round in which the loop was woken."""
 
     def put(self, function: Callable[[], object]) -> None:
-        """Does nothing if the loop is closed."""
+        """Schedules `function` on the loop. Does nothing if the loop is closed."""
         self._functions.append(function)
         current = self._round
         if self._woken_in != current:

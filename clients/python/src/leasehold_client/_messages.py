@@ -1,4 +1,4 @@
-"""Error messages for the end of a hold."""
+"""Builds the exceptions and messages that explain why a hold ended."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ LOSS_MESSAGES = {
     "released": "already released",
     "unknown": "the cluster has no record of it",
 }
-# Of many shared holders, only this many are named.
+# The maximum number of holders listed in a message.
 OWNERS_MAX = 3
 
 
 def describe_failure(machine: StateMachine, cluster: Cluster, node_offset: int) -> str:
-    """The most telling failure since a node last responded, with the node's address."""
+    """Returns the highest-ranked failure since the last successful response, with the node's address. Empty if there is none."""
     node, problem = machine.failure
     return f"{cluster.nodes[(node_offset + node) % len(cluster.nodes)]}: {problem}" if problem else ""
 
 
 def describe_error(error: Exception) -> str:
-    """What is wrong with a node, and the way out where there is one."""
+    """Describes a transport error, with a hint on how to fix it where possible."""
     if isinstance(error, ConnectionRefusedError):
         return "connection refused: is the node running? (set LEASEHOLD_HTTP to use another, or start one with `leasehold dev`)"
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -43,13 +43,13 @@ def describe_error(error: Exception) -> str:
 
 
 def format_owners(lock: Mapping[str, object]) -> str:
-    """The holders in a response. Empty if there are none."""
+    """Formats the owners of the holders in a response. Returns an empty string if there are none."""
     owners = [str(holder.get("owner")) for holder in _objects(lock.get("holders"))]
     return ", ".join(owners[:OWNERS_MAX]) + (" and others" if len(owners) > OWNERS_MAX else "")
 
 
 def hold_error(machine: StateMachine, state: str, locks: Sequence[str], cluster: Cluster, node_offset: int) -> LeaseholdError:
-    """The error for the end of a hold, which the core may not have heard of yet."""
+    """Returns the exception for a hold that ended in `state`, which the state machine may not have reached yet."""
     reason = machine.reason or ("expired" if state == LOST else "released")
     names = ", ".join(locks)
     failure = describe_failure(machine, cluster, node_offset)
@@ -92,7 +92,7 @@ def _describe_denial(machine: StateMachine, names: str) -> str:
 
 
 def _describe_cycle_step(step: Mapping[str, object]) -> str:
-    """A party of a deadlock. Its actor is the thread or task behind the name of its process."""
+    """Formats one step of a deadlock cycle. The `actor` field is the client id, a slash, and the name of the thread or task."""
     actor = str(step.get("actor") or "").rpartition("/")[2]
     return f"{step.get('owner')}{' in ' + actor if actor else ''} waits for {step.get('waits_for')}"
 

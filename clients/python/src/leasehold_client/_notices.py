@@ -1,4 +1,4 @@
-"""Explains a long wait: who holds the lock, or why no node can be reached."""
+"""Log messages that explain a long wait: who holds the lock, or why no node is reachable."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ._messages import format_owners
 
 log = logging.getLogger("leasehold_client")
 
-# A shorter wait is not reported.
+# A wait is logged once it has lasted this long.
 NOTICE_AFTER_S = 1.0
 # The minimum time between two notices about one cluster, so that a thousand waiting tasks do not flood the log.
 NOTICE_INTERVAL_S = 10.0
@@ -21,7 +21,7 @@ LOOKUP_S_MAX = 10.0
 
 
 def claim_notice(cluster: Cluster) -> bool:
-    """Claims the next notice, if it is due."""
+    """Returns whether the rate limit allows a notice now, and if so, starts the next interval."""
     now = asyncio.get_running_loop().time()
     if now < cluster.next_notice_at:
         return False
@@ -30,7 +30,7 @@ def claim_notice(cluster: Cluster) -> bool:
 
 
 async def describe_holders(cluster: Cluster, namespace: object, names: Sequence[str]) -> Optional[str]:
-    """Describes the first of these locks that has a holder. None if there is none, or the lookup fails."""
+    """Describes the holders of the first of these locks that is held. Returns None if none is held or the lookup fails."""
 
     async def find_holders() -> Optional[str]:
         endpoint = cluster.current_endpoint()
@@ -44,6 +44,6 @@ async def describe_holders(cluster: Cluster, namespace: object, names: Sequence[
                 return f"held by {owners}" if len(names) == 1 else f"{name} is held by {owners}"
         return None
 
-    with suppress(Exception):  # The wait itself handles failures of nodes.
+    with suppress(Exception):  # Node failures are handled by the hold's own requests.
         return await asyncio.wait_for(find_holders(), LOOKUP_S_MAX)
     return None

@@ -6,12 +6,12 @@ from typing import Dict, Hashable, Optional, Sequence, Set
 
 from ._latch import Latch
 
-# Beyond this, every acquire waits, so the backlog cannot grow without limit.
+# With this many pending releases, every acquire waits, which bounds the backlog.
 PENDING_MAX = 10_000
 
 
 class PendingReleases:
-    """A release is represented by the latch that is set once it is confirmed or given up."""
+    """The pending releases, each represented by a latch that is set once it is confirmed or abandoned."""
 
     def __init__(self) -> None:
         self.pending: Dict[Latch, Sequence[Hashable]] = {}
@@ -29,7 +29,7 @@ class PendingReleases:
                 del self._by_lock[lock]
 
     def flush(self, done: Latch) -> None:
-        """Sets `done` once the releases that are pending now have ended."""
+        """Sets `done` once all currently pending releases have finished."""
         remaining: Set[object] = set(self.pending)
 
         def on_end(release: object) -> None:
@@ -42,7 +42,7 @@ class PendingReleases:
         on_end(None)
 
     def find_blocking(self, locks: Sequence[Hashable]) -> Optional[Latch]:
-        """A release that an acquire of these locks has to wait for."""
+        """Returns a release that an acquire of these locks must wait for, if there is one."""
         for lock in locks:
             if lock in self._by_lock:
                 return next(iter(self._by_lock[lock]))

@@ -1,4 +1,4 @@
-"""Where hosts are. Only the first look-up of a name is waited for: a name server may take longer than a lock lasts without a renewal."""
+"""Host name resolution. Only the first lookup blocks a request, because a DNS server may take longer than a lock's TTL."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ Address = Tuple[int, Any]
 """An address family and a socket address."""
 Addresses = List[Address]
 
-# For so long a result counts as new.
+# How long a result is used before `refresh` starts another lookup.
 CACHE_TTL_S = 0.5
 
 
 class Host:
-    """The last known addresses of a host. All but the constructor is for the thread of the event loop."""
+    """The cached addresses of a host. Except for the constructor, all methods must run on the event loop's thread."""
 
     def __init__(self, name: str, port: int) -> None:
         self._name, self._port = name, port
@@ -33,7 +33,7 @@ class Host:
         self._is_ip_literal = bool(self.cached)
 
     async def addresses(self) -> Addresses:
-        """Returns those that are known, and has the name looked up for the next call."""
+        """Returns the cached addresses and refreshes them in the background. Waits for the lookup only if the cache is empty."""
         self.refresh()
         if not self.cached and self._pending_lookup:
             await asyncio.shield(self._pending_lookup)
@@ -45,9 +45,9 @@ class Host:
         self.resolve(CACHE_TTL_S)
 
     def resolve(self, age_max: float) -> None:
-        """Looks the name up in the background, unless that is under way, or was done in the last `age_max` seconds.
+        """Starts a background lookup, unless one is in progress or finished in the last `age_max` seconds.
 
-        The threads that asyncio has for this are gone once the main thread has ended, so this takes one of its own.
+        The lookup uses its own thread, because asyncio's executor shuts down when the main thread exits.
         """
         loop = asyncio.get_running_loop()
         if self._is_ip_literal or self._pending_lookup or loop.time() < self._resolved_at + age_max:
@@ -56,7 +56,7 @@ class Host:
         run = partial(self._run_lookup, loop)
         try:
             start_thread(run)
-        except RuntimeError:  # Python ends, and starts no more threads.
+        except RuntimeError:  # The interpreter is shutting down and cannot start threads.
             run()
 
     def _run_lookup(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -70,7 +70,7 @@ class Host:
             loop.call_soon_threadsafe(self._record_result, found, error_message)
 
     def _record_result(self, found: Addresses, error_message: str) -> None:
-        """A name that cannot be found any more may come back, and its host may still be there."""
+        """Stores a lookup result. A failure keeps the old addresses: it may be temporary, and the host may still be reachable."""
         self.cached, self._error_message = found or self.cached, error_message
         self._resolved_at = asyncio.get_running_loop().time()
         lookup, self._pending_lookup = self._pending_lookup, None

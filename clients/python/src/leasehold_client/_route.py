@@ -19,7 +19,7 @@ class Route:
         self._order: List[Endpoint] = []
 
     def endpoints(self) -> List[Endpoint]:
-        """Requests go to the first. The list is empty until the host name is resolved."""
+        """Returns the endpoints, preferred one first. The list is empty until the host name is resolved."""
         if self._addresses is not self.host.cached:
             self._update()
         return self._order
@@ -58,7 +58,7 @@ class Route:
 
 
 class _LookupTransport:
-    """The carrier of a request that waits for a name server."""
+    """The transport of a request that is waiting for a DNS lookup."""
 
     def __init__(self, task: "asyncio.Task[None]") -> None:
         self._task = task

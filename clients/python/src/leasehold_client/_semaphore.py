@@ -1,4 +1,4 @@
-"""A bound on what goes on at the same time."""
+"""A FIFO semaphore for asyncio."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Deque
 
 
 class FifoSemaphore:
-    """Lets so many in, and the others in the order in which they came. For the tasks of one event loop.
+    """Admits up to `count` tasks of one event loop, and queues the rest in FIFO order.
 
-    The semaphore of asyncio belongs to the event loop of the thread that makes it, and may forget a turn, both up to Python 3.9.
+    Up to Python 3.9, `asyncio.Semaphore` binds to the event loop of the thread that creates it, and can lose a wake-up.
     """
 
     def __init__(self, count: int) -> None:
@@ -26,7 +26,7 @@ class FifoSemaphore:
         try:
             await waiter
         except asyncio.CancelledError:
-            if not waiter.cancelled():  # Its turn came at the same moment.
+            if not waiter.cancelled():  # The slot was granted just as the task was cancelled.
                 self._release()
             raise
 

@@ -1,4 +1,4 @@
-"""Where the nodes are, and how they are talked to."""
+"""Loads and validates the connection settings: node addresses, CA certificate and access token."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ class TokenFileError(ValueError):
 
 
 def setting(explicit: Optional[str], variable: str) -> str:
-    """What was given, or the variable, without the quotes and blanks that env files leave around it."""
+    """Returns `explicit` if it is set, or else the environment variable, stripped of the quotes and whitespace that env files leave."""
     return explicit if explicit is not None else _unquote(os.environ.get(variable, ""))
 
 
 def load_token(explicit: Optional[str]) -> str:
-    """The access token that was given, or that of the environment."""
+    """Returns `explicit` if it is set, or else the access token from the environment."""
     if explicit is not None:
         return explicit
     path = setting(None, "LEASEHOLD_TOKEN_FILE")
     if not path:
         token = setting(None, "LEASEHOLD_TOKEN")
-        # `leasehold lock` tells its command the fencing token there.
+        # `leasehold lock` uses the same variable to pass a fencing token to its command.
         return token if token.startswith("lht_") else ""
     try:
         token = _unquote(decode(Path(path).read_bytes()))
@@ -40,7 +40,7 @@ def load_token(explicit: Optional[str]) -> str:
 
 
 def load_nodes(explicit: Union[str, Sequence[str], None], tls_ca: str, token: str) -> List[Node]:
-    """Reads addresses as people write them."""
+    """Parses the node addresses from `explicit` or LEASEHOLD_HTTP, and checks that `token` can be sent to them safely."""
     if explicit is None or isinstance(explicit, str):
         explicit = [explicit or setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{DEFAULT_PORT}"]
     addresses = list(explicit) if isinstance(explicit, Iterable) else [explicit]
@@ -54,7 +54,7 @@ def load_nodes(explicit: Union[str, Sequence[str], None], tls_ca: str, token: st
 
 
 def check_token(token: str, nodes: Sequence[Node]) -> None:
-    """Refuses a token that others could read on its way, and one that is none."""
+    """Raises ValueError if the token is malformed, or would be sent unencrypted to a remote host."""
     for node in nodes:
         if token and not node.tls and not _is_loopback(node.host):
             raise ValueError(
@@ -73,12 +73,12 @@ def _load_ca(path: str) -> ssl.SSLContext:
     try:
         data = Path(path).read_bytes()
         with suppress(ValueError):
-            # OpenSSL reads more kinds of PEM blocks from a file than from memory, so only a file that needs it is converted.
+            # OpenSSL accepts more kinds of PEM blocks from a file than from memory, so the file is converted only if necessary.
             text = decode(data)
             if text.strip() and text.encode() != data.replace(b"\r\n", b"\n"):
                 return ssl.create_default_context(cadata=text.encode("ascii", "replace").decode())
         return ssl.create_default_context(cafile=path)
-    except OSError as error:  # also of ssl
+    except OSError as error:  # Includes ssl.SSLError.
         raise ValueError(f"cannot load a CA certificate from {path}: {error}") from error
 
 

@@ -1,6 +1,6 @@
-"""What a hold does next. It has no sockets, threads and clocks: it is told what came back, and what time it is.
+"""The state machine of a hold. It has no sockets, threads or clocks: the caller passes in responses and the current time.
 
-Every client of Leasehold does the same: tests/vectors/README.md has the rules, and scripts that play them. All times are in milliseconds.
+The Go, Java and TypeScript clients follow the same rules, which tests/vectors/README.md specifies. All times are in milliseconds.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from typing import Dict, Mapping, Optional, Tuple
 HOLD_PATH, RELEASE_PATH = "/v1/hold", "/v1/release"
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
 
-# Errors that another node would give, too. All others are a matter of the node.
+# Statuses that every node would return, so a retry is pointless. Any other error is specific to the node.
 FINAL_STATUSES = frozenset((400, 401, 403, 405, 409, 413, 415, 429))
-# How long a node may keep an answer back, as a part of the ttl and at most.
+# The duration of a long poll: this fraction of the TTL, up to the maximum.
 LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX = 1 / 6, 10_000.0
-# How long an answer may take beyond that.
+# The response timeout, which is added to the long poll: this fraction of the TTL, up to the maximum.
 TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX = 1 / 12, 2_500.0
-# A lock that is held for less costs no renewal.
+# The upper bound on the delay before a renewal. A lock that is released within the delay needs no renewal.
 RENEWAL_DELAY_MS_MAX = 1_000.0
 BACKOFF_MS_MIN = 50.0
-# Who does not hold the locks yet hears after this time that no node answers.
+# An acquire fails as unreachable after this long without a successful response.
 UNREACHABLE_MS = 10_000.0
-# The first attempt may take this long, however short the wait limit. One node may be silent for 2.5 s of it.
+# The first attempt may take this long, however short the wait limit. One unresponsive node can use up 2.5 s of it.
 FIRST_ATTEMPT_MS = 3_000.0
-# Requests without an answer: one may still come.
+# The maximum number of unanswered requests whose responses are still accepted.
 IN_FLIGHT_MAX = 4
 
-# How much a failure says of the cluster: that nothing came back, that a node is silent, what a node said.
+# Failure ranks, from least to most informative. The highest-ranked failure is reported to the user.
 RANK_CONNECTION_ERROR, RANK_TIMEOUT, RANK_BAD_RESPONSE = range(3)
 
 UNEXPECTED_RESPONSE = "unexpected response: is this a Leasehold node?"
@@ -47,59 +47,60 @@ class Request:
     body: Mapping[str, object]
     sent_at: float
     wait: float
-    """How long the node may keep the answer back."""
+    """How long the node may delay its response (the long poll duration)."""
     overdue_at: float
-    """From then on, another node is asked, too."""
+    """When the request times out and the hold fails over to the next node."""
 
 
 class StateMachine:
-    """One hold, from its first request to the answer to its release."""
+    """The state of one hold, from its first request until its release completes."""
 
     def __init__(self, fields: Mapping[str, object], *, nodes: int, ttl: float, wait: bool, timeout: Optional[float], now: float) -> None:
         self.state = WAITING
         self.started_at = now
         """When the first request was sent."""
         self.reason = ""
-        """Why it is no longer waiting or held."""
+        """Why the hold ended."""
         self.response: Mapping[str, object] = {}
-        """What a node last said about it."""
+        """The most recent response that describes the hold's queue position or why it ended."""
         self.tokens: Tuple[str, ...] = ()
         self.local_deadline = -math.inf
         self.failure: Tuple[int, str] = (0, "")
-        """Of the failures since a node last helped, the one that says most: the node, and what was wrong."""
+        """The node and message of the highest-ranked failure since the last successful response."""
         self._failure_rank = RANK_CONNECTION_ERROR
         self.is_done = False
-        """Whether nothing is left to do."""
+        """Whether the hold has ended and has no more requests to send."""
         self.is_removed = False
-        """Whether the cluster has nothing of it any more, as a node has said."""
+        """Whether the hold is known not to exist in the cluster."""
         self.may_start = True
-        """Whether the first request may be sent. Too many at once would be late."""
+        """Whether the first request may be sent. Too many concurrent first requests would time out."""
         self.may_long_poll = True
-        """Whether a node may keep an answer back until there is news. It costs a connection."""
+        """Whether requests may use long polling. Without a WebSocket, each long poll occupies a connection."""
         self.in_flight: Dict[int, Request] = {}
-        """The requests whose answers count."""
+        """The requests whose responses are still accepted, by number."""
         self._fields, self._nodes, self._ttl, self._should_wait = fields, nodes, ttl, wait
         self._response_timeout = min(ttl * TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX)
         self._wait_deadline = math.inf if timeout is None else now + timeout
         self._path = HOLD_PATH
         self.current: Optional[Request] = None
+        """The newest request, until it completes or times out."""
         self._retry_at = now
         self._last_completed: Optional[Request] = None
-        """The last request, if it was answered. The next one follows from that."""
+        """The most recent request, if it succeeded. The next request is scheduled relative to it."""
         self.node = 0
-        """Where the next request goes."""
+        """The node that receives the next request."""
         self._attempts = self._requests = 0
         self._release_deadline = now
         self.is_node_responsive = False
-        """Whether that node has responded, and no request has failed since."""
+        """Whether `node` has responded, and no request has failed since."""
         self.has_response = False
-        """Whether any node has responded."""
+        """Whether any request has succeeded."""
         self._was_interrupted = False
         self._failures = self._explicit_failures = 0
         self._failing_since = math.inf
 
     def next_request(self, now: float) -> Optional[Request]:
-        """What to send now. Ask until there is nothing more."""
+        """Returns the request to send now, if any. Call it until it returns None."""
         if self.current and now >= self.current.overdue_at:
             self._record_failure(self.current, "request timed out", RANK_TIMEOUT, now)
             self._fail_over(self.current, now)
@@ -110,7 +111,7 @@ class StateMachine:
 
     @property
     def wake_at(self) -> float:
-        """When `next` may have something to do, if nothing comes back before."""
+        """When to call `next_request` again, unless a response arrives first."""
         earliest = self.current.overdue_at if self.current else self._next_send_at
         if self.state == HELD:
             return min(earliest, self.local_deadline)
@@ -120,25 +121,29 @@ class StateMachine:
 
     @property
     def _effective_wait_deadline(self) -> float:
-        """The wait limit applies to queueing. Before the first response, it applies only once every node has failed outright."""
+        """When the wait ends.
+
+        The wait limit applies to queueing. Before the first response, it cuts the first attempt short only if every node has failed
+        outright.
+        """
         if self.has_response or self._explicit_failures >= self._nodes:
             return self._wait_deadline
         return max(self._wait_deadline, self.started_at + FIRST_ATTEMPT_MS) if self._attempts else math.inf
 
     @property
     def _next_send_at(self) -> float:
-        """When the next request is to be sent."""
+        """When the next request is due."""
         if self._last_completed is None:
             return self._retry_at if self.may_start else math.inf
         if not self.may_long_poll:
             return self._last_completed.sent_at + min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX)
         if self.state == HELD:
             return self._last_completed.sent_at + min(self._ttl * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MS_MAX)
-        # A node that does not wait is not asked without a break.
+        # The delay prevents a busy loop if the node responds to long polls immediately.
         return self._last_completed.sent_at + (BACKOFF_MS_MIN if self._last_completed.wait else 0)
 
     def check_deadlines(self, now: float) -> None:
-        """Sees what the time has ended."""
+        """Applies any deadline that has passed: lease expiry, the wait limit, or the end of release retries."""
         if self.state == HELD:
             if now >= self.local_deadline:
                 self.expire(now)
@@ -151,7 +156,7 @@ class StateMachine:
             self._finish(is_removed=False)
 
     def expire(self, now: float) -> None:
-        """The user has seen the end of the time. That is final, whatever answers have come since."""
+        """Marks a held lock as expired. Once the user has observed the expiry, it is final, even if a renewal has succeeded since."""
         if self.state == HELD:
             self._end(LOST, "expired", now)
 
@@ -161,13 +166,13 @@ class StateMachine:
         self._end(FAILED, "unreachable", now)
 
     def release(self, now: float) -> None:
-        """The user gives the locks back, or no longer wants them."""
+        """Releases the locks, or cancels the wait for them."""
         self.check_deadlines(now)
         if self.state in (WAITING, HELD):
             self._end(RELEASED, "released", now)
 
     def on_response(self, number: int, status: int, body: object, now: float) -> bool:
-        """A node has answered a request. `body` is its JSON, or anything else if it was none. Returns False if the node is at fault."""
+        """Handles a response. `body` is the parsed JSON, or any non-dict value if there was none. Returns False if the node is at fault."""
         request = self.in_flight.get(number)
         if request is None:
             return True
@@ -186,7 +191,7 @@ class StateMachine:
         return is_final or not problem
 
     def on_failure(self, number: int, message: str, now: float, rank: int = RANK_CONNECTION_ERROR) -> None:
-        """A request got no answer that helps, and will get none."""
+        """Handles a request that has failed and will get no usable response."""
         request = self.in_flight.pop(number, None)
         if request is not None:
             self._record_failure(request, message, rank, now)
@@ -195,18 +200,13 @@ class StateMachine:
                 self._fail_over(request, now)
 
     def on_interruption(self, number: int, now: float) -> None:
-        """A working connection was closed. The request is repeated at once, and only a second interruption in a row is a failure."""
+        """Handles the loss of an established connection by retrying immediately. A second consecutive interruption is a failure."""
         if self._was_interrupted or self.current is None or self.current.number != number:
             self.on_failure(number, "connection closed without a response", now)
         else:
             del self.in_flight[number]
-            self.current, self._last_completed, self.is_node_responsive, self._retry_at, self._was_interrupted = (
-                None,
-                None,
-                False,
-                now,
-                True,
-            )
+            self.current, self._last_completed, self.is_node_responsive = None, None, False
+            self._retry_at, self._was_interrupted = now, True
 
     def _new_request(self, now: float) -> Request:
         self._requests += 1
@@ -220,7 +220,7 @@ class StateMachine:
             if self.tokens:
                 body["token"] = self.tokens[0]
             if self._should_wait or self.tokens:
-                # Only a node that has just answered is trusted to keep an answer back.
+                # Long polls go only to a responsive node, so that a hung node is detected quickly.
                 wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if self.is_node_responsive and self.may_long_poll else 0.0
                 body["wait_ms"] = int(wait)
         request = Request(self._requests, self.node, self._path, body, now, wait, now + wait + self._response_timeout)
@@ -230,7 +230,7 @@ class StateMachine:
         return request
 
     def _apply_response(self, request: Request, response: Mapping[str, object], now: float) -> str:
-        """Does what an answer says, or returns what is wrong with it."""
+        """Applies a 200 response. Returns an error message if the response is invalid, and an empty string otherwise."""
         state = response.get("state")
         if request.path == RELEASE_PATH:
             if not isinstance(response.get("released"), bool):
@@ -260,7 +260,7 @@ class StateMachine:
         if self.state == WAITING and local_deadline <= now:
             return "the response arrived after the lease had expired"
         if self.state == HELD and tokens != self.tokens:
-            # Taken anew, so it is another lock.
+            # Different tokens mean a new grant, so the original one was lost.
             self._end(LOST, "unknown", now)
             return ""
         self.state, self.tokens = HELD, tokens
@@ -269,7 +269,7 @@ class StateMachine:
         return ""
 
     def _record_success(self, request: Request) -> None:
-        """A node has answered. Answers to earlier requests tell nothing new."""
+        """Records a successful response. Earlier requests are dropped, because their responses would be stale."""
         del self.in_flight[request.number]
         if self.in_flight:
             self.in_flight = {number: later for number, later in self.in_flight.items() if number > request.number}
@@ -280,13 +280,13 @@ class StateMachine:
             self.current, self._last_completed = None, request
 
     def _record_failure(self, request: Request, message: str, rank: int, now: float) -> None:
-        # A holder that notices a failure this late was paused, so the node is not at fault.
+        # If a holder detects a failure this late, the process was paused, so the node is not at fault.
         was_paused = self.state == HELD and now >= min(self.local_deadline, request.overdue_at + RESPONSE_TIMEOUT_MS_MAX)
         if request.path == HOLD_PATH and rank >= self._failure_rank and not was_paused:
             self.failure, self._failure_rank = (request.node, message), rank
 
     def _fail_over(self, request: Request, now: float) -> None:
-        """The awaited answer does not come, so the next node is asked. After each round through all nodes there is a longer pause."""
+        """Moves on to the next node after the current request fails. The backoff doubles after each round through all nodes."""
         self.current, self._last_completed, self.is_node_responsive = None, None, False
         if self.node == request.node:
             self.node = (request.node + 1) % self._nodes
@@ -296,7 +296,7 @@ class StateMachine:
         self._retry_at = now if rest else now + min(BACKOFF_MS_MIN * 2.0 ** min(rounds - 1, 10), self._response_timeout)
 
     def _apply_final_error(self, reason: str, response: Mapping[str, object], now: float) -> None:
-        """A node has said what every node would say."""
+        """Ends the hold, or its release, after an error that every node would return."""
         if self._path == RELEASE_PATH:
             self._finish(is_removed=False)
         else:
@@ -319,7 +319,7 @@ class StateMachine:
 
 
 def _parse_tokens(locks: object) -> Tuple[str, ...]:
-    """The tokens in an answer, in the order of the request. None if one is missing."""
+    """Returns the fencing tokens of a response in request order, or an empty tuple if any is missing or invalid."""
     tokens = []
     for lock in locks if isinstance(locks, list) else ():
         token = str(lock.get("token") or "") if isinstance(lock, dict) else ""

@@ -1,4 +1,4 @@
-"""Locks for code that blocks."""
+"""The blocking API."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Locks(BaseLocks):
 
 
 class Loss(threading.Event):
-    """An event that takes no mutex: see `Latch`."""
+    """The `lost` event. Unlike a plain `threading.Event`, it uses no mutex; `Latch` explains why."""
 
     def __init__(self, latch: Latch) -> None:
         super().__init__()
@@ -64,7 +64,7 @@ class Loss(threading.Event):
 class Lock(BaseLock):
     """A lock that is renewed in the background until it is released, from any thread."""
 
-    _lost = Loss(Latch())  # until it is taken
+    _lost = Loss(Latch())  # A placeholder until the first acquire.
 
     @property
     def lost(self) -> threading.Event:
@@ -73,7 +73,7 @@ class Lock(BaseLock):
         if hold and self._lost.latch is not hold.lost:
             self._lost = Loss(hold.lost)
         if hold and hold.is_inherited:
-            hold.lost.is_set = True  # The waiters that `set` would wake are threads of the parent.
+            hold.lost.is_set = True  # `set` is bypassed, because its waiters are threads of the parent.
         return self._lost
 
     def acquire(self) -> bool:
@@ -97,7 +97,7 @@ class Lock(BaseLock):
         if is_delayed and self._log_if_lost(hold):
             return
         if hold.state() != LOST:
-            hold.done.wait(RELEASE_S_MAX)  # After that, it goes on in the background.
+            hold.done.wait(RELEASE_S_MAX)  # On timeout, the release continues in the background.
         if hold.state() == LOST:
             raise hold.error()
 
@@ -146,6 +146,6 @@ class Lock(BaseLock):
                 log.warning("%s", hold.notice)
             hold.settled.wait()
             return hold.acquire_error()
-        except BaseException:  # such as KeyboardInterrupt
+        except BaseException:  # Includes KeyboardInterrupt.
             hold.release()
             raise

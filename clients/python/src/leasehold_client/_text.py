@@ -1,11 +1,11 @@
-"""Reads text files the way the command line does, including those saved on Windows."""
+"""Decodes text files the same way as the CLI, including files saved on Windows."""
 
 from __future__ import annotations
 
 
 def decode(data: bytes) -> str:
-    """Accepts UTF-8 and UTF-16, with or without a byte order mark. Lines end with a line feed in the result."""
-    # Text in UTF-8 has no zero byte, so without a mark its position shows the byte order of UTF-16.
+    """Decodes UTF-8 or UTF-16, with or without a byte order mark, and normalizes line endings to LF."""
+    # UTF-8 text contains no zero bytes, so without a byte order mark, the position of a zero byte reveals UTF-16 and its byte order.
     if data.startswith(b"\xff\xfe") or data[1:2] == b"\0":
         encoding = "utf-16-le"
     elif data.startswith((b"\xfe\xff", b"\0")):
@@ -14,6 +14,6 @@ def decode(data: bytes) -> str:
         encoding = "utf-8"
     try:
         text = data.decode(encoding)
-    except UnicodeDecodeError:  # Its message would show part of a secret.
+    except UnicodeDecodeError:  # The exception's message could leak part of a secret.
         raise ValueError("the file is not UTF-8 or UTF-16 text") from None
     return text.lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")

@@ -1,6 +1,6 @@
-"""Real threads, also for programs that use gevent.
+"""Native threads, even in programs that use gevent.
 
-gevent replaces threads by greenlets, which take turns: one that computes stops all others. Renewals must not depend on that.
+gevent replaces threads with cooperative greenlets, so a CPU-bound greenlet blocks all others. It must not block renewals.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, Callable, Optional, Protocol
 
 
 class WakeQueue(Protocol):
-    """What one thread waits for, and another one puts in."""
+    """A queue on which one thread blocks until another wakes it."""
 
     def put(self, item: object) -> None: ...
 
@@ -21,13 +21,13 @@ class WakeQueue(Protocol):
 
 
 def unpatched(module: str, name: str) -> Any:
-    """Returns what a module of Python has by itself, without the replacement by gevent."""
+    """Returns an attribute of a standard library module, bypassing gevent's monkey patching."""
     monkey = _gevent_monkey()
     return monkey.get_original(module, name) if monkey else getattr(importlib.import_module(module), name)
 
 
 def start_thread(run: Callable[[], None]) -> None:
-    """Starts a thread that does not keep the program running."""
+    """Starts a native daemon thread."""
     if _gevent_monkey():
         unpatched("_thread", "start_new_thread")(run, ())
     else:
@@ -35,20 +35,20 @@ def start_thread(run: Callable[[], None]) -> None:
 
 
 def new_wake_queue() -> WakeQueue:
-    """Returns an inbox that signal handlers may use, too."""
+    """Returns a queue that is also safe to use from signal handlers."""
     if _gevent_monkey():
         return _GeventWakeQueue()
     return queue.SimpleQueue()
 
 
 def _gevent_monkey() -> Any:
-    """The part of gevent that replaces modules, if it has replaced threads."""
+    """Returns the `gevent.monkey` module if it has patched `threading`, and None otherwise."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey if monkey and monkey.is_module_patched("threading") else None
 
 
 class _GeventWakeQueue:
-    """Lets the other greenlets run while one of them waits. The queues of gevent are not for items of other threads."""
+    """Blocks only the calling greenlet. gevent's own queues cannot be used from other threads."""
 
     def __init__(self) -> None:
         gevent = importlib.import_module("gevent")

@@ -1,4 +1,4 @@
-"""Timeouts. Nearly all of them are cancelled, which is several times cheaper here than with `call_later`."""
+"""Timers for timeouts. Nearly all of them are cancelled, which is several times cheaper here than with `call_later`."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ Bucket = Dict[TimerTarget, None]
 
 
 class Timers:
-    """Groups timers into buckets, each with one timer of the event loop."""
+    """Groups timers into buckets, with one event loop timer per bucket."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._buckets: Dict[int, Bucket] = {}
 
     def add(self, at_ms: float, target: TimerTarget) -> Bucket:
-        """To cancel the timer, remove `timed` from the returned bucket."""
+        """Schedules `target.on_timer` for `at_ms`. To cancel the timer, remove `target` from the returned bucket."""
         number = math.ceil(at_ms / RESOLUTION_MS)
         bucket = self._buckets.get(number)
         if bucket is None:
