@@ -1,4 +1,4 @@
-//! Compiles what has to run before the runtime of Rust does, and derives the build id.
+//! Compiles the C code that must run before the Rust runtime starts, and derives the build id.
 
 use std::path::Path;
 use std::{fs, io};
@@ -19,7 +19,7 @@ const FNV_OFFSET: u32 = 0x811c_9dc5;
 const FNV_PRIME: u32 = 0x0100_0193;
 
 fn main() -> io::Result<()> {
-    // As an object, because a linker leaves out a library that nothing calls.
+    // Link the object file directly, because the linker drops a library that nothing references.
     for object in cc::Build::new().file("src/startup.c").compile_intermediates() {
         println!("cargo:rustc-link-arg-bins={}", object.display());
     }

@@ -1,4 +1,4 @@
-//! Tells the program which compilers made it: instruction counts of two compilers are not comparable.
+//! Records the compiler versions in the binary, because instruction counts from different compilers are not comparable.
 
 use std::process::Command;
 

@@ -1,19 +1,19 @@
-//! The fenced blocks of a page, which tests run as they stand.
+//! Extracts the fenced code blocks of a Markdown page, so that tests can run them verbatim.
 
-/// A block.
+/// A fenced code block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CodeBlock {
-    /// The heading above it.
+    /// The nearest heading above the block.
     pub heading: String,
-    /// The last line of text before it.
+    /// The last nonempty line of text before the block.
     pub preceding_line: String,
-    /// Its language.
+    /// The info string after the opening fence.
     pub language: String,
-    /// Its lines.
+    /// The contents of the block.
     pub text: String,
 }
 
-/// All blocks of a page.
+/// Returns all fenced code blocks of a page.
 #[must_use]
 pub fn code_blocks(page: &str) -> Vec<CodeBlock> {
     let (mut blocks, mut heading, mut preceding_line) = (Vec::new(), "", "");

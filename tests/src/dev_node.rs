@@ -1,4 +1,4 @@
-//! A node of `leasehold dev`, for the commands and programs of a page.
+//! A `leasehold dev` node for running the commands and programs in the documentation.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
@@ -8,19 +8,19 @@ use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
 use serde_json::Value;
 
-/// What pages call the node for gRPC and HTTP.
+/// The gRPC and HTTP addresses used in the documentation.
 const DEFAULT_ADDRESSES: [&str; 2] = ["127.0.0.1:7400", "127.0.0.1:7402"];
 
-/// A node that does not outlive its test.
+/// A `leasehold dev` process that is killed on drop.
 #[derive(Debug)]
 pub struct DevNode {
     child: Child,
-    /// Its addresses for gRPC and HTTP.
+    /// The node's gRPC and HTTP addresses.
     addresses: [String; 2],
 }
 
 impl DevNode {
-    /// Starts it on free ports.
+    /// Starts a node on free ports.
     pub fn start() -> Result<Self> {
         let mut command = Command::new(leasehold_binary()?);
         let mut child = command.arg("dev").stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -37,13 +37,13 @@ impl DevNode {
         Ok(dev)
     }
 
-    /// The process of the node.
+    /// Returns the node's process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Lines of a page, with the addresses of this node.
+    /// Replaces the default addresses in `text` with this node's addresses.
     #[must_use]
     pub fn substitute_addresses(&self, text: &str) -> String {
         DEFAULT_ADDRESSES
@@ -52,7 +52,7 @@ impl DevNode {
             .fold(text.to_owned(), |lines, (page, actual)| lines.replace(page, actual))
     }
 
-    /// Tells a program of this node, and where to find `leasehold`.
+    /// Sets environment variables that point `program` at this node and put `leasehold` in its `PATH`.
     pub fn configure_env<'a>(&self, program: &'a mut Command) -> Result<&'a mut Command> {
         let dir = leasehold_binary()?.parent().context("a folder")?;
         let [grpc, http] = &self.addresses;
@@ -60,12 +60,12 @@ impl DevNode {
         Ok(program.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH")?)))
     }
 
-    /// What lines of shell print to standard output. They must succeed.
+    /// Runs a shell script and returns its standard output. Returns an error if the script fails.
     pub fn run_shell(&self, lines: &str) -> Result<String> {
         self.run(Command::new("sh").args(["-c", &self.substitute_addresses(lines)])).with_context(|| lines.to_owned())
     }
 
-    /// What a program prints to standard output. It must succeed.
+    /// Runs a program and returns its standard output. Returns an error if the program fails.
     pub fn run(&self, program: &mut Command) -> Result<String> {
         let output = self.configure_env(program)?.output()?;
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -73,18 +73,18 @@ impl DevNode {
         Ok(stdout.into_owned())
     }
 
-    /// What `leasehold get` tells of a lock.
+    /// Returns the JSON output of `leasehold get` for a lock.
     pub fn get_lock(&self, name: impl AsRef<OsStr>) -> Result<Value> {
         let mut get = Command::new("leasehold");
         Ok(serde_json::from_str(&self.run(get.args(["get", "-o", "json"]).arg(name))?)?)
     }
 
-    /// The token of the first holder of a lock.
+    /// Returns the fencing token of the lock's first holder.
     pub fn holder_token(&self, name: &str) -> Option<u64> {
         self.get_lock(name).ok()?["holders"][0]["token"].as_str()?.parse().ok()
     }
 
-    /// How many wait for a lock.
+    /// Returns the number of waiters for a lock.
     pub fn waiter_count(&self, name: &str) -> Option<u64> {
         self.get_lock(name).ok()?["waiter_count"].as_u64()
     }
@@ -92,13 +92,13 @@ impl DevNode {
 
 impl Drop for DevNode {
     fn drop(&mut self) {
-        // One that has ended cannot be killed, and need not.
+        // The process may have already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The address on loopback in a line.
+/// Extracts the first loopback address from `line`.
 fn find_loopback_address(line: &str) -> Option<String> {
     let port = line.split_once("127.0.0.1:")?.1;
     let end = port.find(|c: char| !c.is_ascii_digit()).unwrap_or(port.len());

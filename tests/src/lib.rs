@@ -1,5 +1,5 @@
-//! What the integration tests share: a run is a cluster, clients at work, faults, and the verdict of the checker. Pages
-//! are read, and what they show is run.
+//! Shared code for the integration tests: runs that combine a cluster, a workload, faults and the checker, and
+//! utilities for running the examples in the documentation.
 
 mod code_blocks;
 mod dev_node;

@@ -1,4 +1,5 @@
-//! Programs of a page that use the clients of this checkout, in a folder of their own.
+//! Prepares example programs from the documentation to run in their own directory, against the client libraries in this
+//! repository.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -10,7 +11,7 @@ use leasehold_testkit::clients::tools;
 
 const REPO_ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// A program in Python. None: no Python has these modules.
+/// Returns a command that runs a Python program, or `None` if no interpreter with `modules` is available.
 pub fn python(program: &str, modules: &[&str], dir: &Path) -> Result<Option<Command>> {
     let Some(python) = tools::python(&[&["http.client"], modules].concat())? else { return Ok(None) };
     fs::create_dir_all(dir)?;
@@ -21,7 +22,8 @@ pub fn python(program: &str, modules: &[&str], dir: &Path) -> Result<Option<Comm
     Ok(Some(command))
 }
 
-/// A program in TypeScript that is JavaScript, too. None: the client is not built.
+/// Returns a command that runs a TypeScript program, which must also be valid JavaScript. Returns `None` if the client
+/// is not built.
 pub fn typescript(program: &str, dir: &Path) -> Result<Option<Command>> {
     let Some(node) = tools::typescript()? else { return Ok(None) };
     let (file, packages) = (dir.join("program.mjs"), dir.join("node_modules"));

@@ -1,4 +1,4 @@
-//! One run: a cluster under a workload, what is done to it, and what the checker says afterwards.
+//! A test run: a cluster under a workload, the faults injected into it, and the final invariant check.
 
 use std::fs::{self, File};
 use std::io::BufWriter;
@@ -12,27 +12,29 @@ use leasehold_testkit::history::Recorder;
 use leasehold_testkit::workload::{Workload, WorkloadOptions};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Grants that show that a cluster serves.
+/// Number of new grants that count as progress.
 const PROGRESS_GRANTS: u64 = 15;
 
-/// Entries behind its snapshot with which a log has something to show of each invariant that is about logs.
+/// Number of entries that a log needs after its snapshot to exercise every log invariant.
 const REPLAYABLE_ENTRIES_MIN: usize = 2;
 
-/// As many clusters as two cores can run without making everything late. A cluster waits most of the time.
+/// Limits concurrent clusters to what two cores can run without delays. A cluster is idle most of the time.
 static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(3);
 
-/// Waits until this test program has room for another cluster.
+/// Waits until this test binary may start another cluster.
 ///
 /// # Panics
-/// Never: the turns are not closed.
+///
+/// Never panics, because the semaphore is never closed.
 pub async fn acquire_cluster_permit() -> SemaphorePermit<'static> {
     CLUSTER_PERMITS.acquire().await.expect("it is never closed")
 }
 
-/// The seed of this run: `LEASEHOLD_SEED`, or a random one. Prints how to repeat it.
+/// Returns the seed from `LEASEHOLD_SEED`, or a random one, and prints the command that reproduces the run.
 ///
 /// # Panics
-/// When `LEASEHOLD_SEED` is no number.
+///
+/// Panics if `LEASEHOLD_SEED` is not a number.
 #[expect(clippy::print_stderr, reason = "the way to repeat a test belongs to its output")]
 pub fn test_seed(test: &str) -> u64 {
     let configured = std::env::var("LEASEHOLD_SEED").ok().map(|text| text.parse().expect("LEASEHOLD_SEED is a number"));
@@ -43,9 +45,9 @@ pub fn test_seed(test: &str) -> u64 {
 
 /// A cluster under a workload.
 pub struct TestRun {
-    /// Its nodes.
+    /// The cluster under test.
     pub cluster: Cluster,
-    /// Its clients.
+    /// The clients that generate load.
     pub workload: Workload,
     recorder: Recorder,
     name: String,
@@ -54,19 +56,19 @@ pub struct TestRun {
 }
 
 impl TestRun {
-    /// Starts both, and waits until locks are granted.
+    /// Starts the cluster and the workload, and waits until locks are being granted.
     pub async fn start(program: &str, test: &str) -> Result<Self> {
         Self::start_with(program, test, ClusterOptions::default()).await
     }
 
-    /// The same with other settings of the cluster.
+    /// Like `start`, but with custom cluster options.
     pub async fn start_with(program: &str, test: &str, options: ClusterOptions) -> Result<Self> {
         let permit = acquire_cluster_permit().await;
         Self::start_inner(program, test, options, Some(permit)).await
     }
 
-    /// The same beside other runs, with clients at every node at all times: whoever starts several sees to it that they
-    /// are few.
+    /// Like `start_with`, but does not acquire a cluster permit, and keeps clients connected to every node. The caller
+    /// must limit the number of concurrent runs.
     pub async fn start_without_permit(program: &str, test: &str, options: ClusterOptions) -> Result<Self> {
         Self::start_inner(program, test, options, None).await
     }
@@ -87,39 +89,41 @@ impl TestRun {
         Ok(run)
     }
 
-    /// Waits for fresh grants (C13).
+    /// Waits for new grants (C13).
     pub async fn wait_for_progress(&self) -> Result<()> {
         self.workload.wait_for_grants(PROGRESS_GRANTS).await
     }
 
-    /// What the run's random choices follow from.
+    /// Returns the seed for the run's random choices.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// A fault begins, of which the checker is to know.
+    /// Records the start of a fault for the checker and returns its id.
     pub fn begin_fault(&self, description: &str, node: Option<u64>) -> usize {
         self.recorder.begin_fault(description, node)
     }
 
-    /// The cluster serves again after that fault.
+    /// Records that the cluster has recovered from `fault`.
     pub fn end_fault(&self, fault: usize) {
         self.recorder.end_fault(fault);
     }
 
-    /// Ends the run: all faults must be over. Fresh grants must come, all nodes must come to the same state, and every
-    /// invariant must hold on the history and the logs; each of `shown` must have had something to show.
+    /// Ends the run and checks it. All faults must have ended.
+    ///
+    /// The cluster must make progress, all nodes must converge, and every invariant must hold on the history and the
+    /// logs. Each of `required_invariants` must have been exercised at least once.
     pub async fn finish(self, required_invariants: &[Invariant]) -> Result<()> {
         self.check_invariants(None, required_invariants).await
     }
 
-    /// The same when a node will not come back: its log is not asked for.
+    /// Like `finish`, but ignores the log of a node that is permanently lost.
     pub async fn finish_without(self, lost_node: u64, required_invariants: &[Invariant]) -> Result<()> {
         self.check_invariants(Some(lost_node), required_invariants).await
     }
 
-    /// Ends the run and tells what the checker says, whatever that is: for runs that must be found out.
+    /// Ends the run and returns the checker's report, even if it has violations. For tests that expect violations.
     pub async fn checker_report(&mut self) -> Result<Report> {
         Ok(check(&self.collect_checker_input(None).await?.0))
     }
@@ -127,7 +131,7 @@ impl TestRun {
     #[expect(clippy::print_stderr, reason = "what a run did belongs to its output")]
     async fn collect_checker_input(&mut self, lost_node: Option<u64>) -> Result<(CheckerInput, Recovery)> {
         let (healed_at, granted) = (Moment::now(), self.workload.grant_count());
-        // Whether it was enough is for the checker to say.
+        // The checker decides whether there was enough progress.
         if let Err(error) = self.wait_for_progress().await {
             eprintln!("{}: after the faults: {error:#}", self.name);
         }
@@ -138,8 +142,8 @@ impl TestRun {
         self.cluster.wait_until_all_applied().await?;
         let ending = self.cluster.wait_for_final_state(healed_at, 2 * CLUSTER_TIMEOUT, new_grants).await;
         let mut node_logs = self.cluster.stop_and_dump(lost_node)?;
-        // All nodes make a snapshot after the same entry. When that was the last one, no log has anything left to
-        // replay: each election adds an entry.
+        // All nodes take a snapshot at the same entry. If that was the last entry, no log has anything to replay.
+        // Restart the nodes in that case, because each election appends an entry.
         while node_logs.iter().all(|log| log.entries.len() < REPLAYABLE_ENTRIES_MIN) {
             for id in self.cluster.ids().into_iter().filter(|id| Some(*id) != lost_node) {
                 let node = self.cluster.node_mut(id);
@@ -169,7 +173,7 @@ impl TestRun {
     }
 }
 
-/// Keeps what a failed run left behind.
+/// Saves the history, the report and the cluster's top-level files from a failed run. Returns their directory.
 fn save_artifacts(
     name: &str,
     seed: u64,

@@ -1,13 +1,16 @@
-//! A page of documentation whose commands are run as they stand, and whose output is what they print.
+//! Parses documentation pages whose commands are run verbatim, and compares the documented output with the actual
+//! output.
 //!
-//! Fenced blocks: `sh` are commands, run in one shell after the other; a `text` block that follows shows what they
-//! print, on stdout and stderr. No such block: they print nothing. More words after these say how: `sh again` may be
-//! run again until it prints that (a look at something that is about to happen), `sh second` runs in a second terminal
-//! while the page goes on, and `text second` is what that terminal has printed when its commands have ended.
+//! `sh` blocks contain commands, which run sequentially in one shell. A `text` block that follows shows their combined
+//! stdout and stderr; without one, they must print nothing. Modifiers can follow the language:
 //!
-//! What differs from run to run is compared by what it is. Ids (tokens, leases, sessions, revisions) must be the same
-//! ones wherever the page shows the same ones, and commands that name an id of the page get that of the run. Spans of
-//! time, log indexes and roles of nodes are only looked for.
+//! - `sh again` may be retried until its output matches, to poll for something that is about to happen.
+//! - `sh second` runs in a second terminal while the page continues.
+//! - `text second` is the second terminal's output once its commands have finished.
+//!
+//! Values that vary between runs are normalized. Ids (tokens, leases, sessions, revisions) must match wherever the page
+//! repeats them, and ids in commands are replaced with those from the run. Durations, log indexes and node roles only
+//! need to be present.
 
 use std::collections::HashMap;
 
@@ -16,38 +19,38 @@ use anyhow::{Context, Result, ensure};
 /// Which terminal a block belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Terminal {
-    /// The reader's first one.
+    /// The main terminal.
     First,
-    /// Another one, beside it.
+    /// A second terminal that runs concurrently.
     Second,
 }
 
-/// One block of a page.
+/// A fenced block of commands or output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Block {
-    /// Commands.
+    /// Shell commands to run.
     Commands {
-        /// As they stand.
+        /// The commands, verbatim.
         lines: String,
-        /// Where.
+        /// The terminal that runs the commands.
         terminal: Terminal,
-        /// Whether they may be repeated until they print what is shown.
+        /// Whether the commands may be retried until their output matches.
         may_retry: bool,
-        /// Line of the page.
+        /// Line number of the opening fence.
         line: usize,
     },
-    /// What commands have printed.
+    /// The expected output of earlier commands.
     Output {
-        /// As it stands.
+        /// The output, verbatim.
         lines: String,
-        /// Of the commands of which terminal.
+        /// The terminal that produces the output.
         terminal: Terminal,
-        /// Line of the page, and of its end.
+        /// Line numbers of the opening and closing fences.
         line_range: (usize, usize),
     },
 }
 
-/// The blocks of a page that are commands or their output.
+/// Parses the command and output blocks of a page.
 pub fn parse_blocks(page: &str) -> Result<Vec<Block>> {
     let mut blocks = Vec::new();
     let mut lines = page.lines().enumerate();
@@ -67,7 +70,7 @@ pub fn parse_blocks(page: &str) -> Result<Vec<Block>> {
         match words.first() {
             Some(&"sh") => {
                 let may_retry = words.contains(&"again");
-                blocks.push(Block::Commands { lines: text, terminal, may_retry: may_retry, line: start + 1 });
+                blocks.push(Block::Commands { lines: text, terminal, may_retry, line: start + 1 });
             }
             Some(&"text") => blocks.push(Block::Output { lines: text, terminal, line_range: (start + 1, end + 1) }),
             _ => {}
@@ -76,7 +79,7 @@ pub fn parse_blocks(page: &str) -> Result<Vec<Block>> {
     Ok(blocks)
 }
 
-/// The ids of a page, and which ones they are in this run.
+/// A two-way mapping between the ids on a page and the ids in the current run.
 #[derive(Debug, Clone, Default)]
 pub struct IdMap {
     page_to_run: HashMap<String, String>,
@@ -84,19 +87,19 @@ pub struct IdMap {
 }
 
 impl IdMap {
-    /// Commands with the ids of the run in place of those of the page.
+    /// Replaces page ids in `commands` with the corresponding ids from the run.
     #[must_use]
     pub fn to_run_ids(&self, commands: &str) -> String {
         replace_ids(commands, &self.page_to_run)
     }
 
-    /// Output with the ids of the page in place of those of the run; new ones stay as they are.
+    /// Replaces ids from the run in `output` with the corresponding page ids. Unknown ids are left unchanged.
     #[must_use]
     pub fn to_page_ids(&self, output: &str) -> String {
         replace_ids(output, &self.run_to_page)
     }
 
-    /// Takes new ids in, in the order in which both show them.
+    /// Pairs up new ids in the two texts by order of appearance.
     pub fn record_pairs(&mut self, page: &str, run: &str) {
         let ids = |text| split_words(text).into_iter().filter(|word| is_id(word));
         for (page, run) in ids(page).zip(ids(run)) {
@@ -107,7 +110,7 @@ impl IdMap {
         }
     }
 
-    /// Whether the run has printed what the page shows.
+    /// Checks that the output of the run matches the page.
     pub fn compare(&mut self, page: &str, run: &str) -> Result<()> {
         self.record_pairs(page, run);
         let (expected, actual) = (normalize(page), normalize(&self.to_page_ids(run)));
@@ -119,7 +122,7 @@ impl IdMap {
     }
 }
 
-/// Runs of letters, digits, dots and underscores, as ids, names and numbers are.
+/// Splits `text` into runs of letters, digits, dots and underscores, which covers ids, names and numbers.
 fn split_words(text: &str) -> Vec<&str> {
     text.split(|c: char| !is_word_char(c)).filter(|word| !word.is_empty()).collect()
 }
@@ -149,7 +152,7 @@ fn replace_ids(text: &str, ids: &HashMap<String, String>) -> String {
     replaced
 }
 
-/// Lines without what may differ: columns are as wide as what stands in them, and time goes on.
+/// Splits `text` into lines and masks what varies between runs, such as column widths and durations.
 fn normalize(text: &str) -> Vec<String> {
     text.lines().map(normalize_line).collect()
 }
@@ -171,7 +174,7 @@ fn normalize_line(line: &str) -> String {
         }
         rest = &tail[gap..];
     }
-    // A span of several units is one span.
+    // Collapse a duration with several units into one placeholder.
     let mut line = parts.concat();
     while line.contains("<span> <span>") {
         line = line.replace("<span> <span>", "<span>");
@@ -179,13 +182,13 @@ fn normalize_line(line: &str) -> String {
     line.trim().to_owned()
 }
 
-/// The word itself, or what it is.
+/// Returns a placeholder if `word` varies between runs, and otherwise the word itself.
 fn normalize_word(word: &str, before: &[String]) -> String {
     let number = word.bytes().all(|byte| byte.is_ascii_digit());
     let last = |back: usize| before.len().checked_sub(back).and_then(|at| before.get(at)).map_or("", String::as_str);
     let unit = word.trim_start_matches(|c: char| c.is_ascii_digit());
     let is_duration = unit.len() < word.len() && ["ms", "s", "m", "h"].contains(&unit);
-    // In JSON: "left_ms":226.
+    // The preceding JSON key, as in `"left_ms":226`.
     let key = if last(1) == "\":" { last(2) } else { "" };
     let is_round_trip = last(1) == ":" && before.iter().any(|word| word == "trips") && word.parse::<f64>().is_ok();
     if is_duration || is_round_trip {

@@ -1,5 +1,4 @@
-//! What is kept of the fuzz targets' inputs, run without a fuzzer. Targets of private decoders are run by their own
-//! crates.
+//! Replays the saved fuzz corpora without a fuzzer. Targets for private decoders are replayed by their own crates.
 
 #![allow(
     unreachable_pub,
@@ -52,7 +51,7 @@ fn file_stems(dir: &str) -> BTreeSet<String> {
     entries.map(|entry| stem(entry.expect("an entry of it").path())).collect()
 }
 
-/// A target whose inputs nobody replays, or a corpus that no target reads, is a mistake.
+/// Catches targets whose corpus is never replayed, and corpora that have no target.
 #[test]
 fn every_fuzz_target_has_binary_corpus_and_replay_test() {
     let mut replayed: BTreeSet<String> = BTreeSet::new();

@@ -1,11 +1,11 @@
-//! `leasehold bench`: puts load on a cluster, and does the same work on other systems. crates/bench/README.md explains
-//! the numbers.
+//! `leasehold bench`: generates load on a cluster, and runs the same workloads on other systems. crates/bench/README.md
+//! explains the results.
 //!
-//! The load shares the machine with the nodes that it measures, so it must be cheap. It uses the generated gRPC stubs.
-//! One task owns a connection, and all callers of the connection are small state machines in this task (`client_group.rs`,
-//! `virtual_client.rs`).
+//! The load generator shares the machine with the nodes that it measures, so it must be cheap. It uses the generated
+//! gRPC stubs directly. One task owns each connection, and all clients of that connection are small state machines
+//! within that task (`client_group.rs`, `virtual_client.rs`).
 //!
-//! Imports point one way: `compare` uses `drivers`, and both use `load`, the load generator.
+//! Dependencies point one way: `compare` uses `drivers`, and both use `load`, the load generator.
 
 use std::future::Future;
 
@@ -30,10 +30,10 @@ use load::schedule::StopFlag;
 use load::{RunPlan, Workload, connection, local_cluster, report};
 use options::LoadArgs;
 
-/// Runs the verb.
+/// Runs a `bench` subcommand.
 ///
-/// The future is boxed so that the load is compiled in this crate alone. An `async fn` is compiled again in each crate
-/// that awaits it.
+/// The future is boxed so that the load generator is compiled only in this crate. An `async fn` would be compiled again
+/// in every crate that awaits it.
 pub fn run(command: BenchCommand) -> BoxFuture<'static, Result<Exit, Failure>> {
     Box::pin(run_command(command))
 }
@@ -57,7 +57,7 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     if !load_args.start {
         return run_until_signaled(&stop, measure(workload, load_args, connections, None, &stop)).await;
     }
-    // The secret may be that of another cluster, so these nodes get their own.
+    // The given secret may belong to another cluster, so the local nodes use a temporary one.
     let secret = load_args.client.connection.has_secret().then(TemporarySecret::new).transpose()?;
     let flags: Vec<&str> = secret.iter().flat_map(|secret| ["--secret-file", secret.path()]).collect();
     let dialer = secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);
@@ -74,7 +74,7 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     result
 }
 
-/// Measures once and prints the result.
+/// Runs one measurement and prints the result.
 async fn measure(
     workload: Workload,
     load_args: &LoadArgs,
@@ -122,7 +122,7 @@ async fn measure(
     Ok(Exit::Ok)
 }
 
-/// After the first signal the work ends early and cleans up. The second signal drops it.
+/// Runs `work` to completion. The first signal makes it stop early and clean up; a second signal drops it.
 async fn run_until_signaled(
     stop: &StopFlag,
     work: impl Future<Output = Result<Exit, Failure>>,

@@ -1,4 +1,4 @@
-//! The command line of `leasehold bench`.
+//! Command-line options for `leasehold bench`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,23 +12,19 @@ use super::drivers::noop_server::NoopServerArgs;
 use super::load::Workload;
 use super::load::connection::Target;
 
-/// Most callers of one run.
 pub(super) const CLIENTS_MAX: usize = 100_000;
-/// Most connections of one run.
 pub(super) const CONNECTIONS_MAX: usize = 1_024;
-/// A node works on so many operations of one stream at once. More callers would only wait.
+/// A node processes at most this many operations per stream concurrently. Additional clients would only queue.
 const CLIENTS_PER_CONNECTION_MAX: usize = 4_096;
-/// Most sessions of one run.
 const SESSIONS_MAX: usize = 1_000_000;
-/// Most locks that are held beside the load.
 const EXTRA_LOCKS_MAX: usize = 2_000_000;
-/// Most locks that the callers share.
+/// Maximum number of locks that the clients share.
 const LOCKS_MAX: usize = 1_000;
-/// Longest run.
+/// Maximum duration of a run.
 const DURATION_MAX: Duration = Duration::from_secs(12 * 60 * 60);
-/// Longest warm-up. Together with the longest run it is shorter than the longest life of a session.
+/// Maximum warm-up. The longest warm-up plus the longest run must stay below the maximum session TTL.
 const WARM_UP_MAX: Duration = Duration::from_secs(60 * 60);
-/// Shortest run.
+/// Minimum duration of a run.
 const DURATION_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Subcommand)]
@@ -126,7 +122,7 @@ pub struct ExpiryArgs {
     pub(super) load: LoadArgs,
 }
 
-/// Parses a number from 1 up to `max`.
+/// Returns a parser for integers in `1..=max`.
 pub(super) fn positive_up_to(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
     move |text| {
         let number = parse_whole_number(text)?;
@@ -134,7 +130,7 @@ pub(super) fn positive_up_to(max: usize) -> impl Fn(&str) -> Result<usize, Strin
     }
 }
 
-/// Parses a number from 0 up to `max`.
+/// Returns a parser for integers in `0..=max`.
 fn non_negative_up_to(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
     move |text| {
         let number = parse_whole_number(text)?;
@@ -146,7 +142,7 @@ fn parse_whole_number(text: &str) -> Result<usize, String> {
     text.parse().map_err(|_| format!("{text:?} is not a whole number"))
 }
 
-/// Parses a length in seconds.
+/// Parses a run duration, given in seconds.
 pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
     let number: f64 = text.parse().map_err(|_| format!("{text:?} is not a number of seconds"))?;
     let length = Duration::try_from_secs_f64(number).unwrap_or_default();
@@ -156,14 +152,13 @@ pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
     Err(format!("{text} is not between {} and {}", DURATION_MIN.as_secs_f64(), DURATION_MAX.as_secs()))
 }
 
-/// Parses the length of a warm-up.
 pub(super) fn parse_warm_up(text: &str) -> Result<Duration, String> {
     let length = parse_duration(text)?;
     if length <= WARM_UP_MAX { Ok(length) } else { Err(format!("{length:?} is above {WARM_UP_MAX:?}")) }
 }
 
 impl LoadArgs {
-    /// The ttl, or the workload's default.
+    /// Returns the configured TTL, or the workload's default.
     pub(super) fn ttl(&self, workload: &Workload) -> Duration {
         self.ttl.unwrap_or(match workload {
             Workload::Sessions { .. } => Duration::from_secs(10),
@@ -174,7 +169,7 @@ impl LoadArgs {
 }
 
 impl BenchCommand {
-    /// The workload of a single run, with its flags. None for `compare` and `hollow`.
+    /// Returns the workload and its flags, or `None` for `compare` and `hollow`.
     pub(super) fn workload(&self) -> Option<(Workload, &LoadArgs)> {
         Some(match self {
             Self::Uncontended(load) => (Workload::Uncontended, load),
@@ -192,7 +187,7 @@ impl BenchCommand {
     }
 }
 
-/// Refuses flags that do not go together. The parser cannot check that.
+/// Rejects invalid flag combinations that the argument parser cannot detect.
 pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize) -> Result<(), Failure> {
     let ttl = load.ttl(workload);
     let problem = match workload {
@@ -211,7 +206,7 @@ pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize)
     problem.map_or(Ok(()), |problem| Err(Failure::usage(problem)))
 }
 
-/// Refuses more callers on a stream than a node works on at once.
+/// Rejects more clients per stream than a node processes concurrently.
 pub(super) fn validate_clients_per_connection(clients: usize, connections: usize) -> Result<(), Failure> {
     if clients.div_ceil(connections.max(1)) <= CLIENTS_PER_CONNECTION_MAX {
         return Ok(());

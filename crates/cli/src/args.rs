@@ -1,4 +1,4 @@
-//! Flags that several verbs take, and how their values are read.
+//! Flags shared by several subcommands, and their value parsers.
 
 use std::convert::Infallible;
 use std::ffi::OsStr;
@@ -18,7 +18,7 @@ use leasehold_platform::token::AccessToken;
 use crate::connection::{ConnectionSettings, TlsSettings};
 use crate::output::Format;
 
-/// Where a node listens for clients by default, and so where clients connect by default.
+/// The default client listen address of a node, and therefore the default endpoint of a client.
 pub const ENDPOINT_DEFAULT: &str = "127.0.0.1:7400";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -49,8 +49,8 @@ pub struct ConnectionArgs {
     )]
     pub discover: bool,
     /// File with the cluster secret; enables TLS
-    // A node has a flag of this name, too, and reads another value from it. So the id is another one. The variable may
-    // have the secret itself, which help must not show.
+    // The node has a flag with the same name but a different value type, so this one needs its own clap id. The
+    // environment variable may contain the secret itself, so its value is hidden in the help output.
     #[arg(
         id = "trusted_secret",
         long = "secret-file",
@@ -101,7 +101,7 @@ pub struct ConnectionArgs {
     tls: OnceLock<Box<TlsSettings>>,
 }
 
-/// What a file says, and the file.
+/// The path and contents of a file.
 #[derive(Clone)]
 struct FileContents {
     path: PathBuf,
@@ -114,7 +114,7 @@ impl fmt::Debug for FileContents {
     }
 }
 
-/// Reads the file that a flag names. The parsers of clap show a value that they refuse, and that may be a secret.
+/// Reads the file named by a flag. Clap's built-in parsers print a rejected value, which may be a secret.
 #[derive(Clone)]
 struct FileValueParser(fn(&Path) -> Result<String, String>);
 
@@ -176,7 +176,7 @@ impl ConnectionArgs {
         self.settings().options()
     }
 
-    /// Returns the settings. The first call reads the client certificate and its key.
+    /// Returns the connection settings. The first call reads the client certificate and its key.
     pub fn settings(&self) -> ConnectionSettings {
         let tls = self.tls.get_or_init(|| {
             Box::new(match (&self.secret_file, &self.tls_ca, &self.tls_cert, &self.tls_key) {
@@ -186,7 +186,7 @@ impl ConnectionArgs {
                 }
                 (None, Some(authority), None, None) => TlsSettings::Authority(authority.content.clone()),
                 (None, None, None, None) => TlsSettings::Off,
-                // clap checks this only for flags, not for variables.
+                // clap enforces this only for flags, not for environment variables.
                 _ => TlsSettings::Unusable("--tls-cert, --tls-key and --tls-ca must be set together".to_owned()),
             })
         });
@@ -199,12 +199,12 @@ impl ConnectionArgs {
         }
     }
 
-    /// Whether a secret is named.
+    /// Returns whether a secret file is configured.
     pub fn has_secret(&self) -> bool {
         self.secret_file.is_some()
     }
 
-    /// The variables by which other clients trust the same nodes, and are known to them.
+    /// Returns the environment variables that give another client the same TLS settings and credentials.
     pub fn credential_env_vars(&self) -> [(&'static str, Option<PathBuf>); 5] {
         let path = |file: &Option<FileContents>| file.as_ref().map(|file| file.path.clone());
         [
@@ -220,7 +220,7 @@ impl ConnectionArgs {
         self.timeout.unwrap_or(TIMEOUT_DEFAULT)
     }
 
-    /// The value of --timeout, if it is set.
+    /// Returns the value of `--timeout`, if it was set.
     pub fn explicit_timeout(&self) -> Option<Duration> {
         self.timeout
     }
@@ -232,29 +232,29 @@ impl ClientArgs {
     }
 }
 
-/// Removes blanks around the name. Quotes stay, because a shell has removed its own.
+/// Trims whitespace around the name. Quotes are kept, because the shell has already removed its own quoting.
 fn parse_namespace(text: &str) -> Result<String, Infallible> {
     Ok(settings::trim_whitespace(text).to_owned())
 }
 
-/// A span of time, in lower or upper case.
+/// Parses a duration such as `90s` or `1m30s`, in lower or upper case.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    // Quotes around a span are never part of it.
+    // Strip surrounding quotes, which are never part of a duration.
     let text = settings::trim_quotes_and_whitespace(text);
     let advice = "use a value such as 500ms, 30s or 2m";
-    // Some programs read M as a month, others as a minute.
+    // `M` means months in some programs and minutes in others.
     if !text.starts_with('P') && text.split(|c: char| !c.is_ascii_alphabetic()).any(|unit| unit == "M") {
         return Err(format!("has an ambiguous unit: M could mean minutes or months; {advice}"));
     }
     let normalized = text.to_lowercase().replace("milliseconds", "ms").replace("millisecond", "ms");
     humantime::parse_duration(&normalized).map_err(|error| match error {
-        // This error names the known units, or says that the unit is missing.
+        // This error lists the valid units, or reports that the unit is missing.
         humantime::DurationError::UnknownUnit { .. } => format!("{error}; {advice}"),
         _ => format!("is not a valid duration; {advice}"),
     })
 }
 
-/// A span above zero. A ttl of zero would end at once.
+/// Parses a duration and rejects zero. A TTL of zero would expire immediately.
 pub fn parse_nonzero_duration(text: &str) -> Result<Duration, String> {
     let parsed = parse_duration(text)?;
     if parsed.is_zero() { Err("must not be zero: use at least 100ms".to_owned()) } else { Ok(parsed) }

@@ -1,7 +1,7 @@
-//! Notices that nobody reads the output any more, while a verb waits and prints nothing.
+//! Detects a closed output pipe while a subcommand is blocked and printing nothing.
 //!
-//! A program in a pipeline usually learns that when it writes next. A verb that waits may not write for hours, and the
-//! shell waits for it, as in `leasehold watch | grep -m1 released`.
+//! A program in a pipeline normally finds out on its next write. A blocked subcommand may not write for hours, and the
+//! shell waits for it to exit, as in `leasehold watch | grep -m1 released`.
 
 use std::future::pending;
 use std::io;
@@ -11,21 +11,21 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use tokio::sync::{SetOnce, oneshot};
 
-/// Set once this process has waited for long, and told why.
+/// Set once this process has been blocked for a while and has printed the reason.
 static WAIT_REPORTED: SetOnce<()> = SetOnce::const_new();
 
-/// Returns once standard output is a pipe, or the like, without a reader.
+/// Returns once stdout is a pipe (or similar) whose read end has been closed.
 pub async fn wait_for_stdout_closed() {
     wait_for_pipe_closed(io::stdout()).await;
 }
 
-/// Notes that this process waits for something, and has told why.
+/// Records that this process is blocked and has printed the reason.
 pub fn mark_wait_reported() {
     let _already_set = WAIT_REPORTED.set(());
 }
 
-/// Returns once this process waits and nobody will read what it prints: the result, or the notes on the wait. Says
-/// which of them matter.
+/// Returns once this process has reported that it is blocked and one of the selected output streams has been closed by
+/// its reader.
 pub async fn wait_for_output_closed_while_blocked(watch_stdout: bool, watch_stderr: bool) {
     WAIT_REPORTED.wait().await;
     tokio::select! {
@@ -37,19 +37,19 @@ pub async fn wait_for_output_closed_while_blocked(watch_stdout: bool, watch_stde
 
 async fn wait_for_pipe_closed(stream: impl AsFd + Send + 'static) {
     let (closed_tx, closed_rx) = oneshot::channel();
-    // A thread, because the runtime can only watch what it may also change.
+    // Use a thread, because the runtime can only poll descriptors that it may switch to non-blocking mode.
     let thread = std::thread::Builder::new().name("reader-watch".to_owned());
     let thread = thread.spawn(move || if block_until_hangup(&stream) { closed_tx.send(()) } else { Ok(()) });
-    // It is no reader that has gone if there is no thread, or nothing to watch.
+    // If the thread could not be spawned or the stream cannot be polled, assume that the reader is still there.
     if thread.is_err() || closed_rx.await.is_err() {
         pending().await
     }
 }
 
-/// Returns true once the reader has gone.
+/// Blocks until the read end is closed, and returns true. Returns false if the stream cannot be polled.
 fn block_until_hangup(stream: &impl AsFd) -> bool {
     loop {
-        // This waits for nothing but an end. A file has none.
+        // With no events requested, `poll` waits only for an error or a hangup. A regular file never reports either.
         let mut polled = [PollFd::new(stream, PollFlags::empty())];
         match poll(&mut polled, None) {
             Ok(_) => return polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP),

@@ -1,6 +1,7 @@
-//! The settings for connections to a cluster, with the contents of their files.
+//! Settings for connecting to a cluster, including the contents of the credential files.
 //!
-//! A file may be a pipe, or be deleted later. It is therefore read once, and another process gets its contents.
+//! A file may be a pipe, or may be deleted later. Each file is therefore read once, and its contents rather than its
+//! path are passed to other processes.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -14,17 +15,17 @@ use leasehold_platform::tls::{CertificateFiles, ClientTls, parse_secrets};
 use leasehold_platform::token::{AccessToken, TokenSource};
 use serde::{Deserialize, Serialize};
 
-/// Why nodes will not accept `--tls-cert`. They serve such a client as one without a certificate, and report nothing.
+/// The reason why nodes will not accept `--tls-cert`. Nodes silently treat such a client as if it had no certificate.
 static CLIENT_CERTIFICATE_ERROR: OnceLock<String> = OnceLock::new();
 
-/// Everything that a process needs to connect as the command line specifies. The serialized form contains credentials.
+/// All settings needed to connect as specified on the command line. The serialized form contains credentials.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ConnectionSettings {
     pub(crate) endpoints: Vec<String>,
     pub(crate) timeout: Duration,
     pub(crate) discover: bool,
     pub(crate) tls: TlsSettings,
-    /// The token file, and the token that it had at startup.
+    /// The path of the token file, and the token that it contained at startup.
     pub(crate) token: Option<(OsString, String)>,
 }
 
@@ -33,14 +34,14 @@ pub(crate) enum TlsSettings {
     Off,
     /// The lines of a secret file.
     Secrets(String),
-    /// CA certificates in PEM.
+    /// PEM-encoded CA certificates.
     Authority(String),
     /// The certificate, its key and the CA, in this order.
     Certificate {
         paths: [OsString; 3],
         pem: [Vec<u8>; 3],
     },
-    /// Why the certificate or its key cannot be used.
+    /// The certificate or its key cannot be used, for the given reason.
     Unusable(String),
 }
 
@@ -86,7 +87,7 @@ impl ConnectionSettings {
     }
 }
 
-/// Returns why nodes do not accept the certificate of this process, if it has one.
+/// Returns the reason why nodes will not accept this process's client certificate, if there is one.
 pub(crate) fn client_certificate_error() -> Option<&'static str> {
     CLIENT_CERTIFICATE_ERROR.get().map(String::as_str)
 }

@@ -1,7 +1,7 @@
-//! Reaches a cluster. If that fails, it tells the user what is missing and what to type next.
+//! Connects to a cluster and diagnoses failures, with error messages that suggest what to do next.
 //!
-//! Functions that connect return boxed futures. An `async fn` is compiled again in each crate that awaits it, a boxed
-//! future only in this one.
+//! Functions that connect return boxed futures. An `async fn` is compiled again in every crate that awaits it, whereas
+//! a boxed future is compiled only in this one.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -17,24 +17,25 @@ use crate::broken_pipe;
 use crate::exit::{Exit, Failure};
 use crate::output::print_notice;
 
-/// How long to try endpoints on which nothing listens, without --timeout. A node that restarts is back sooner.
+/// How long to retry when nothing is listening on any endpoint and `--timeout` is not set. A node restart takes less
+/// than this.
 const UNREACHABLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a cluster may take to say why it did not answer.
+/// The timeout for the probes and status requests that diagnose a failure.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
-/// After this time the user is told why there is no answer yet.
+/// How long to wait for a response before printing the reason for the delay.
 const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_millis(1_500);
 const ENDPOINTS_VARIABLE: &str = "LEASEHOLD_ENDPOINTS";
 
-/// The cluster that this process uses. There is at most one.
+/// The options for the cluster that this process uses. A process uses at most one cluster.
 static CLIENT_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
 
-/// Connects as the command line says.
+/// Connects with the options from the command line.
 pub async fn connect(client: &ClientArgs) -> Result<Client, Failure> {
     connect_with_options(client.options(), &client.connection).await
 }
 
-/// The same, with other options.
+/// Like `connect`, but with the given options.
 pub fn connect_with_options(
     options: ClientOptions,
     connection: &ConnectionArgs,
@@ -50,7 +51,7 @@ pub fn connect_with_options(
     })
 }
 
-/// Asks the cluster for its state.
+/// Fetches the cluster status. Returns `None` if this process has not tried to connect yet.
 async fn fetch_status() -> Option<Result<StatusResponse, Error>> {
     let options = ClientOptions {
         connect_timeout: DIAGNOSIS_TIMEOUT,
@@ -60,7 +61,7 @@ async fn fetch_status() -> Option<Result<StatusResponse, Error>> {
     Some(cluster_status(&options).await)
 }
 
-/// Why the cluster takes no commands. None if it does take them.
+/// Returns the reason why the cluster is unavailable, or `None` if it is available.
 pub fn unavailable_reason() -> BoxFuture<'static, Option<String>> {
     Box::pin(async {
         match fetch_status().await? {
@@ -71,7 +72,7 @@ pub fn unavailable_reason() -> BoxFuture<'static, Option<String>> {
     })
 }
 
-/// If an answer takes long, this tells the user why, if the cluster knows. It never returns.
+/// Prints a warning if the response is slow and the cluster reports a reason. Never returns.
 pub async fn warn_if_slow() -> Result<Exit, Failure> {
     tokio::time::sleep(SLOW_RESPONSE_THRESHOLD).await;
     if let Some(reason) = unavailable_reason().await {
@@ -84,7 +85,7 @@ pub async fn warn_if_slow() -> Result<Exit, Failure> {
     match never {}
 }
 
-/// Adds to a failure why the cluster takes no commands, if the cluster knows.
+/// If the failure is due to unavailability, adds the reason that the cluster reports.
 pub fn add_unavailable_reason(failure: Failure) -> BoxFuture<'static, Failure> {
     Box::pin(async move {
         if failure.exit != Exit::Unavailable {
@@ -97,13 +98,14 @@ pub fn add_unavailable_reason(failure: Failure) -> BoxFuture<'static, Failure> {
         } else if failure.outcome_unknown && !status.cluster_id.is_empty() {
             Failure { message: format!("outcome unknown, it may have been applied: {reason}"), ..failure }
         } else {
-            // A cluster that was never formed has done nothing.
+            // Either the outcome is known, or the cluster was never bootstrapped and cannot have applied anything.
             Failure::new(failure.exit, format!("unavailable: {reason}; nothing was changed"))
         }
     })
 }
 
-/// The failure after the cluster itself was asked, without a client.
+/// Converts the error of a call made without a `Client` into a failure, probing the endpoints if the cluster was
+/// unavailable.
 pub fn diagnose_error(options: &ClientOptions, error: Error) -> BoxFuture<'_, Failure> {
     let endpoints = &options.endpoints;
     Box::pin(async move {
@@ -114,7 +116,7 @@ pub fn diagnose_error(options: &ClientOptions, error: Error) -> BoxFuture<'_, Fa
     })
 }
 
-/// An error of the client, in words of the command line.
+/// Converts a client error into a failure that names the relevant flag or environment variable.
 fn to_failure(endpoints: &[String], error: Error) -> Failure {
     let from_env = is_from_env(endpoints);
     match error {
@@ -128,13 +130,13 @@ fn to_failure(endpoints: &[String], error: Error) -> Failure {
     }
 }
 
-/// Whether these endpoints come from the variable and not from a flag.
+/// Returns whether these endpoints were set by `LEASEHOLD_ENDPOINTS` rather than by a flag.
 fn is_from_env(endpoints: &[String]) -> bool {
     std::env::var(ENDPOINTS_VARIABLE).is_ok_and(|value| ClientOptions::new([value]).endpoints == endpoints)
 }
 
-/// Returns once nothing has listened on any endpoint for this long. If an endpoint is only silent, the network may be
-/// slow.
+/// Returns once every endpoint has been definitely unreachable for `timeout`. An endpoint that merely does not respond
+/// is not counted, because the network may be slow.
 async fn wait_until_unreachable(endpoints: &[String], timeout: Duration) -> Failure {
     let mut elapsed = Duration::ZERO;
     loop {
@@ -147,7 +149,7 @@ async fn wait_until_unreachable(endpoints: &[String], timeout: Duration) -> Fail
     }
 }
 
-/// Why no node can be at an endpoint.
+/// A connection error that proves that no node is listening at an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ProbeError {
     ConnectionRefused,
@@ -157,7 +159,8 @@ enum ProbeError {
 async fn probe_endpoint(endpoint: &str) -> Option<ProbeError> {
     match tokio::time::timeout(DIAGNOSIS_TIMEOUT, names::connect(endpoint)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Some(ProbeError::ConnectionRefused),
-        // When a machine boots, the name server may not answer yet. The error says so.
+        // While a machine is booting, the name server may not respond yet. That is a different error from an unknown
+        // host.
         Ok(Err(error)) => {
             (ResolveError::find(&error) == Some(ResolveError::Unknown)).then_some(ProbeError::UnknownHost)
         }
@@ -165,7 +168,7 @@ async fn probe_endpoint(endpoint: &str) -> Option<ProbeError> {
     }
 }
 
-/// The failure if no endpoint can have a node.
+/// Returns a failure if every endpoint fails with "connection refused" or an unknown host name.
 async fn failure_if_unreachable(endpoints: &[String]) -> Option<Failure> {
     let probe_errors = join_all(endpoints.iter().map(|endpoint| probe_endpoint(endpoint))).await;
     let probe_errors: Vec<ProbeError> = probe_errors.into_iter().collect::<Option<_>>()?;

@@ -1,4 +1,4 @@
-//! Exit codes, and which error has which code.
+//! Exit codes, and the mapping from errors to exit codes.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -11,27 +11,26 @@ use serde::Serialize;
 use crate::connection::client_certificate_error;
 use crate::output::{self, print_notice, printable};
 
-/// Reasons for rejecting a client that lacks a right. The last two are those of administrative calls.
+/// Error reasons that mean access was denied. The last two are returned by administrative calls.
 const ACCESS_DENIED_REASONS: [&str; 4] = ["TOKEN_NEEDED", "ACCESS_DENIED", "Unauthenticated", "PermissionDenied"];
 
-/// How a verb ends. Scripts rely on the numbers.
+/// The exit status of a subcommand. Scripts depend on the numeric codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Done.
     Ok,
-    /// The command line, or an argument in it, is wrong.
+    /// The command line or one of its arguments is invalid.
     Usage,
-    /// The cluster refused: stale token, unknown lease, over a limit.
+    /// The cluster rejected the request, for example because of a stale token, an unknown lease or a limit.
     Rejected,
-    /// Nothing could be reached, or the fate of the request is unknown. The message tells which.
+    /// The cluster is unreachable, or the outcome of the request is unknown. The message distinguishes the two cases.
     Unavailable,
-    /// A bug, or the output could not be written.
+    /// A bug, or a failure to write the output.
     Internal,
-    /// Another holder has the lock, or waiting for it would close a cycle of waits.
+    /// The lock is held by another client, or waiting for it would deadlock.
     NotAcquired,
-    /// The lock was lost while a command ran under it.
+    /// The lock was lost while the command was running.
     LockLost,
-    /// The exit code of the command that ran under a lock, or 128 + the signal that ended it.
+    /// The exit code of the command that ran under the lock, or 128 plus the number of the signal that terminated it.
     Code(u8),
 }
 
@@ -56,12 +55,12 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Why a verb failed, and its exit code.
+/// The error message and exit code of a failed subcommand.
 #[derive(Debug)]
 pub struct Failure {
     pub exit: Exit,
     pub message: String,
-    /// The request may still have its effect.
+    /// Whether the request may have been applied, or may still be.
     pub outcome_unknown: bool,
 }
 
@@ -101,7 +100,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// The cycle of a deadlock, one step on each line.
+/// Formats a deadlock cycle, one step per line.
 pub fn format_deadlock(deadlock: &Deadlock) -> String {
     let mut text =
         "deadlock: waiting would create a cycle, so one of these clients must release its lock first".to_owned();
@@ -117,7 +116,7 @@ pub fn format_deadlock(deadlock: &Deadlock) -> String {
     text
 }
 
-/// The cluster names the fields of its messages. The user knows only the flags.
+/// Rewrites a validation error from the cluster so that it names the command-line flag instead of the protobuf field.
 fn field_error_to_flag_error(field: &str, message: &str) -> String {
     let problem = message.strip_prefix(field).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(message);
     let last = field.rsplit('.').next().unwrap_or(field);
@@ -135,12 +134,12 @@ fn field_error_to_flag_error(field: &str, message: &str) -> String {
         _ => return message.to_owned(),
     };
     let position = lock_number(field).map_or(String::new(), |number| format!(" {number}"));
-    // Flags take any unit of time, but these fields count milliseconds.
+    // These fields are in milliseconds, whereas the flags accept any time unit.
     let problem = if last.ends_with("_ms") { humanize_millis(problem) } else { problem.to_owned() };
     format!("{flag}{position}: {problem}")
 }
 
-/// Replaces numbers of milliseconds by spans of time.
+/// Replaces each number in `text`, interpreted as milliseconds, with a human-readable duration.
 fn humanize_millis(text: &str) -> String {
     let word = |word: &str| match word.parse() {
         Ok(ms) => humantime::format_duration(Duration::from_millis(ms)).to_string(),
@@ -149,25 +148,24 @@ fn humanize_millis(text: &str) -> String {
     text.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }
 
-/// The number of the lock that is meant, from 1, if there are several.
+/// Returns the 1-based position of the lock that `field` refers to, or `None` for the first lock and for other fields.
 fn lock_number(field: &str) -> Option<usize> {
     let index: usize = field.strip_prefix("locks[")?.split_once(']')?.0.parse().ok()?;
     (index > 0).then_some(index + 1)
 }
 
-/// With `-o json`, failures are printed for programs, too.
+/// Set by `-o json`. Failures are then also printed as JSON.
 static JSON_ERRORS_ENABLED: AtomicBool = AtomicBool::new(false);
 
-/// Prints failures for programs, too, from now on.
 pub fn enable_json_errors() {
     JSON_ERRORS_ENABLED.store(true, Ordering::Relaxed);
 }
 
-/// The last line on stderr of a verb that failed, with `-o json`.
+/// The last line that a failed subcommand prints to stderr with `-o json`.
 #[derive(Debug, Serialize)]
 struct FailureJson<'a> {
     error: &'static str,
-    /// Whether the request may still have its effect.
+    /// Whether the request may have been applied, or may still be.
     may_have_happened: bool,
     message: &'a str,
 }
@@ -186,7 +184,7 @@ impl<'a> From<&'a Failure> for FailureJson<'a> {
     }
 }
 
-/// Prints a failure and returns the exit code.
+/// Prints the failure, if any, and returns the exit code.
 pub fn report(result: Result<Exit, Failure>) -> ExitCode {
     match (result, output::stdout_error()) {
         (Ok(Exit::Ok), Some(error)) => {

@@ -1,5 +1,5 @@
-//! What the verbs of the command line have in common: flags, output, exit codes, signals, and how to reach or start a
-//! cluster.
+//! Code shared by the subcommands: flags, output, exit codes, signal handling, connecting to a cluster, and starting a
+//! local one.
 
 pub mod args;
 pub mod broken_pipe;

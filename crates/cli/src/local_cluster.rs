@@ -1,4 +1,5 @@
-//! Starts nodes of this binary on loopback with temporary data, for `demo` and `bench`.
+//! A local cluster for `demo` and `bench`. Each node is a child process running this binary on loopback, with a
+//! temporary data directory.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -13,10 +14,10 @@ use tokio::process::{Child, Command};
 
 use crate::exit::Failure;
 
-/// Variables that also count for these nodes: the filter of the log, and failpoints in builds that have them.
+/// Environment variables that the nodes inherit: the log filter, and failpoints in builds that support them.
 const INHERITED_ENV_VARS: [&str; 2] = ["LEASEHOLD_LOG", "LEASEHOLD_FAILPOINTS"];
 
-/// Variables with settings of the operator's own nodes. The started nodes must not read them.
+/// Returns the environment variables that configure the operator's real nodes. The local cluster must not inherit them.
 fn env_vars_to_remove() -> impl Iterator<Item = OsString> {
     let names = std::env::vars_os().map(|(name, _)| name);
     names.filter(|name| {
@@ -25,28 +26,26 @@ fn env_vars_to_remove() -> impl Iterator<Item = OsString> {
     })
 }
 
-/// Pause between two looks whether all nodes have started, and how often to look.
+/// The interval between checks that all nodes have started.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const STARTUP_POLLS_MAX: usize = 200;
-/// The default port of clients.
 const CLIENT_PORT_DEFAULT: u16 = 7400;
 
-/// Where the nodes run, and how.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalClusterOptions<'a> {
-    /// The beginning of their folder's name.
+    /// The name prefix of the temporary directory.
     pub dir_prefix: &'a str,
-    /// The folder that contains theirs. None: the one for temporary files.
+    /// The parent of the temporary directory. Defaults to the system's temporary directory.
     pub parent_dir: Option<&'a Path>,
-    /// Use the default ports and the next ones if they are free.
+    /// Whether to use the default ports, and those following them, if they are free.
     pub prefer_default_ports: bool,
-    /// Listen for Redis clients, too.
+    /// Whether to also listen for Redis clients.
     pub redis: bool,
-    /// More flags of `leasehold serve`.
+    /// Additional flags for `leasehold serve`.
     pub flags: &'a [&'a str],
 }
 
-/// The nodes. Dropping this kills them and removes their data.
+/// A cluster of child processes. Dropping it kills the nodes and removes their data.
 #[derive(Debug)]
 pub struct LocalCluster {
     program: PathBuf,
@@ -71,7 +70,7 @@ struct Node {
     process: Option<Child>,
 }
 
-/// The first node gets ports from 7400, the second from 7410, and so on.
+/// Binds consecutive ports from 7400 for the first node, from 7410 for the second, and so on.
 fn bind_default_ports(count: u64, ports_per_node: u16) -> io::Result<Vec<TcpListener>> {
     let first = |node| CLIENT_PORT_DEFAULT + 10 * u16::try_from(node).unwrap_or_default();
     let ports = (0..count).flat_map(|node| (0..ports_per_node).map(move |port| first(node) + port));
@@ -79,7 +78,7 @@ fn bind_default_ports(count: u64, ports_per_node: u16) -> io::Result<Vec<TcpList
 }
 
 impl LocalCluster {
-    /// Chooses a folder and ports. No node is started.
+    /// Creates the temporary directory and picks the ports, without starting any node.
     pub fn prepare(count: u64, options: LocalClusterOptions<'_>) -> Result<Self, Failure> {
         let failed = |context: &str, error: io::Error| Failure::internal(format!("{context}: {error}"));
         let program =
@@ -92,7 +91,7 @@ impl LocalCluster {
         let ports_per_node: u16 = if options.redis { 4 } else { 3 };
         let default_listeners =
             if options.prefer_default_ports { bind_default_ports(count, ports_per_node).ok() } else { None };
-        // All are bound at the same time, so that no two are equal.
+        // Keep all listeners open at the same time, so that the ports are distinct.
         let bind_free_ports = || {
             (0..count * u64::from(ports_per_node))
                 .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
@@ -138,7 +137,7 @@ impl LocalCluster {
         self.dir.path()
     }
 
-    /// Starts a node with the data that it has. Its log goes to a file in the same folder.
+    /// Starts a node, reusing its existing data. Its log is written to a file in the cluster's directory.
     pub fn start(&mut self, id: u64) -> Result<(), Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot start node {id}: {error}"));
         let peers: Vec<String> = self.nodes.iter().map(|node| format!("{}={}", node.id, node.addresses.peer)).collect();
@@ -164,7 +163,8 @@ impl LocalCluster {
             .stdin(Stdio::null())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
-            // With a process group of its own it gets no signals of the terminal. This process ends it in order.
+            // A separate process group shields the node from terminal signals, so that this process controls its
+            // shutdown.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -173,7 +173,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Starts all nodes. Returns false if one of them ends at once, as it does when it does not get its ports.
+    /// Starts all nodes. Returns false if one exits during startup, for example because it cannot bind its ports.
     pub async fn start_all(&mut self) -> Result<bool, Failure> {
         for id in self.ids() {
             self.start(id)?;
@@ -204,7 +204,7 @@ impl LocalCluster {
         node.ok_or_else(|| Failure::internal(format!("there is no node {id}")))
     }
 
-    /// Kills a node and waits for its end. Returns the process id that it had.
+    /// Kills a node, waits for it to exit, and returns its process id.
     pub async fn kill(&mut self, id: u64) -> Result<u32, Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot kill node {id}: {error}"));
         let mut process =
@@ -214,13 +214,13 @@ impl LocalCluster {
         Ok(pid)
     }
 
-    /// The process id of a running node.
+    /// Returns the process id of the node, or `None` if it is not running.
     pub fn pid(&self, id: u64) -> Option<u32> {
         let node = self.nodes.iter().find(|node| node.id == id)?;
         node.process.as_ref()?.id()
     }
 
-    /// Fails if a node has ended by itself.
+    /// Returns an error if a node has exited unexpectedly.
     pub fn check_none_exited(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             if let Some(Ok(Some(status))) = node.process.as_mut().map(Child::try_wait) {
@@ -230,17 +230,17 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Kills all nodes and waits for their ends.
+    /// Kills all nodes and waits for them to exit.
     pub async fn kill_all(&mut self) {
         for node in &mut self.nodes {
             if let Some(mut process) = node.process.take() {
-                // This fails if the process has ended already.
+                // Fails if the process has already exited.
                 let _ = process.kill().await;
             }
         }
     }
 
-    /// Keeps the folder, so that the user can see what went wrong.
+    /// Keeps the directory for debugging instead of deleting it, and returns its path.
     pub fn keep_dir(self) -> PathBuf {
         let Self { dir, .. } = self;
         dir.keep()

@@ -1,4 +1,4 @@
-//! Prints data to stdout and everything else to stderr. Only this module prints.
+//! Prints data to stdout and everything else to stderr. All output goes through this module.
 
 use std::io::{self, StdoutLock, Write};
 use std::path::Path;
@@ -20,16 +20,16 @@ pub enum Format {
     Json,
 }
 
-/// Why data could not be written to stdout.
+/// The first error from writing to stdout, other than a broken pipe.
 static STDOUT_ERROR: OnceLock<String> = OnceLock::new();
 
-/// Prints a line of data. Returns false if it failed, so that the caller can stop. A reader that has ended (`| head`)
-/// is not an error.
+/// Prints a line to stdout. Returns false if the write failed, so that the caller can stop. A broken pipe (as with `|
+/// head`) is not reported as an error.
 pub fn print_data(line: &str) -> bool {
     write_stdout(|out| writeln!(out, "{line}"))
 }
 
-/// Prints complete lines of data. Returns false if it failed.
+/// Prints `text`, which must consist of complete lines, to stdout. Returns false if the write failed.
 pub fn print_bytes(text: &[u8]) -> bool {
     write_stdout(|out| out.write_all(text))
 }
@@ -45,12 +45,12 @@ fn write_stdout(write_fn: impl FnOnce(&mut StdoutLock<'_>) -> io::Result<()>) ->
     written.is_ok()
 }
 
-/// Why data could not be written, for example because the disk is full. A later reader would miss it.
+/// Returns the error if a write to stdout failed, for example on a full disk. The output is then incomplete.
 pub fn stdout_error() -> Option<&'static str> {
     STDOUT_ERROR.get().map(String::as_str)
 }
 
-/// The command that starts this binary from the present folder. The binary need not be on the path.
+/// Returns the command that runs this binary from the current directory, even if the binary is not on `PATH`.
 pub fn program_invocation() -> String {
     let default_name = "leasehold";
     let Ok(current_exe) = std::env::current_exe() else { return default_name.to_owned() };
@@ -67,23 +67,22 @@ pub fn program_invocation() -> String {
     if display_path.contains(char::is_whitespace) { format!("'{display_path}'") } else { display_path }
 }
 
-/// Prints a line for the user to stderr.
+/// Prints a line to stderr.
 pub fn print_notice(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
-/// Prints a JSON value on one line. Returns false if stdout has no reader any more.
+/// Prints a JSON value on one line. Returns false if the write failed.
 pub fn print_json<T: Serialize>(value: &T) -> Result<bool, Failure> {
     let line = serde_json::to_string(value).map_err(|error| Failure::internal(error.to_string()))?;
     Ok(print_data(&line))
 }
 
-/// Prints rows in columns under a header.
 pub fn print_table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) {
     print_table_omitting_empty_columns(N, header, rows);
 }
 
-/// The same, but a column after the first `always` is left out if it is empty in all rows.
+/// Like `print_table`, but omits columns that are empty in every row. The first `required_columns` are always printed.
 pub fn print_table_omitting_empty_columns<const N: usize>(
     required_columns: usize,
     header: [&str; N],
@@ -105,7 +104,7 @@ pub fn print_table_omitting_empty_columns<const N: usize>(
     }
 }
 
-/// Prints rows in columns, some at a time. A column never gets narrower than before.
+/// A table that is printed in batches of rows. Columns can grow between batches, but never shrink.
 pub struct StreamingTable {
     header: Option<Vec<&'static str>>,
     widths: Vec<u16>,
@@ -117,12 +116,12 @@ impl StreamingTable {
         Self { widths: vec![0; header.len()], header: Some(header) }
     }
 
-    /// Leaves a name out of the header, unless that was printed.
+    /// Blanks the title of a column. Has no effect once the header has been printed.
     pub fn hide_column_title(&mut self, name: &str) {
         self.header.iter_mut().flatten().filter(|title| **title == name).for_each(|title| *title = "");
     }
 
-    /// Returns false if stdout has no reader any more.
+    /// Prints a batch of rows. Returns false if the write failed.
     pub fn print(&mut self, rows: impl Iterator<Item: IntoIterator<Item = String>>) -> bool {
         let mut table = Table::new();
         table.load_preset(presets::NOTHING);
@@ -142,13 +141,13 @@ impl StreamingTable {
     }
 }
 
-/// Escapes control characters and characters that look like others. Names, owners, metadata and values come from other
+/// Escapes control characters and confusable characters. Names, owners, metadata and values are supplied by other
 /// users.
 pub fn printable(text: &str) -> String {
     settings::escape_confusables(text).into_owned()
 }
 
-/// A value for people: text, or its bytes in hexadecimal.
+/// Formats a value as text if it is valid UTF-8, and as hexadecimal otherwise.
 pub fn format_value(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) => text.to_owned(),
@@ -160,7 +159,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A span for people, to the millisecond.
+/// Formats a duration for display, truncated to milliseconds.
 pub fn format_duration(duration: Duration) -> String {
     let millis = Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
     humantime::format_duration(millis).to_string()

@@ -1,4 +1,4 @@
-//! A secret for nodes with temporary data, which `demo` and `bench` start.
+//! A temporary cluster secret for the local clusters that `demo` and `bench` start.
 
 use std::io::{self, Write as _};
 
@@ -8,7 +8,7 @@ use tempfile::NamedTempFile;
 
 use crate::exit::Failure;
 
-/// A new secret in a file. Dropping this removes the file.
+/// A newly generated secret, stored in a temporary file that is removed on drop.
 #[derive(Debug)]
 pub struct TemporarySecret {
     _file: NamedTempFile,
@@ -27,12 +27,12 @@ impl TemporarySecret {
         Ok(Self { _file: file, path, dialer: Dialer::tcp().encrypted(&tls) })
     }
 
-    /// Where the nodes find it.
+    /// Returns the path of the secret file.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Opens connections to these nodes.
+    /// Returns a dialer for nodes that use this secret.
     pub fn dialer(&self) -> Dialer {
         self.dialer.clone()
     }

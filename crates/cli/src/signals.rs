@@ -1,4 +1,5 @@
-//! Receives signals that would otherwise end the process, or that are meant for a command under a lock.
+//! Handles signals that would otherwise terminate the process, and signals to forward to a command that runs under a
+//! lock.
 
 use std::future::poll_fn;
 use std::io;
@@ -13,20 +14,21 @@ use tokio::signal::unix::{self, SignalKind};
 use crate::broken_pipe;
 use crate::exit::{Exit, Failure};
 
-/// How long the process waits for cancels and releases before it ends.
+/// How long to wait for pending cancellations and releases before exiting.
 pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Signals that end a verb.
+/// Signals that terminate a subcommand.
 const TERMINATION_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
-/// Signals that end a node. HUP does not: it comes when a terminal closes, and tells servers to read their settings
-/// again.
+/// Signals that shut down a node. HUP is excluded: it is sent when a terminal closes, and conventionally makes a server
+/// reload its configuration.
 const NODE_TERMINATION_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
-/// Signals that have a meaning for other programs. By default they would end a node.
+/// Signals that other programs assign a meaning to. A node only logs them, because their default action would terminate
+/// it.
 const NODE_LOG_ONLY_SIGNALS: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
-/// Signals for job control, and all others that a program may give a meaning to: to reload, to reopen its log, to end in
-/// its own time. If two come at once, the first in this list is passed on first: a command must be stopped before it is
-/// continued.
+/// Job control signals, and all others that a program may handle, for example to reload, reopen its log or shut down
+/// gracefully. Signals that arrive together are forwarded in the order of this list, because a command must be stopped
+/// before it is continued.
 ///
-/// Some are not among them: those that tell of a fault or a limit of this process itself, and those without a name.
+/// Unnamed signals, and those that report a fault or resource limit of this process itself, are not forwarded.
 const FORWARDED_SIGNALS: [Signal; 12] = [
     Signal::TSTP,
     Signal::CONT,
@@ -39,40 +41,39 @@ const FORWARDED_SIGNALS: [Signal; 12] = [
     Signal::IO,
     Signal::URG,
     Signal::POWER,
-    // A service manager asks by it for the core of a program that hangs.
+    // A service manager sends this to get a core dump of a hung program.
     Signal::ABORT,
 ];
 
-/// Signals that this process receives. If it was started to ignore a signal (`nohup`, a shell's `&`), it still ignores
-/// that, and so do its children.
+/// A set of signal listeners. A signal that was ignored at startup (by `nohup` or a shell's `&`) stays ignored, both in
+/// this process and in its children.
 #[derive(Debug)]
 pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
-    /// TERM, INT, HUP and QUIT.
+    /// Listens for TERM, INT, HUP and QUIT.
     pub fn listen_for_termination() -> Result<Self, Failure> {
         Self::register(&TERMINATION_SIGNALS)
     }
 
-    /// Signals that end a node.
     pub fn listen_for_node_termination() -> Result<Self, Failure> {
         Self::register(&NODE_TERMINATION_SIGNALS)
     }
 
-    /// Signals that a node logs and does not end by.
+    /// Listens for the signals that a node logs but otherwise ignores.
     pub fn listen_for_log_only() -> Result<Self, Failure> {
         Self::register(&NODE_LOG_ONLY_SIGNALS)
     }
 
-    /// Signals that are passed on to a command and do not end it.
+    /// Listens for the non-terminating signals that are forwarded to a command.
     pub fn listen_for_forwarded() -> Result<Self, Failure> {
         Self::register(&FORWARDED_SIGNALS)
     }
 
     fn register(signals: &[Signal]) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot install signal handlers: {error}"));
-        // tokio makes such a pair when it first watches a signal. It panics if the process has no descriptors left for
-        // it.
+        // tokio creates a socket pair for its first signal listener, and panics if the process is out of file
+        // descriptors. Check for that here.
         drop(UnixStream::pair().map_err(failed)?);
         let ignored = ignored_signal_mask();
         let not_ignored = signals.iter().filter(|signal| ignored >> (signal.as_raw() - 1) & 1 == 0);
@@ -80,7 +81,7 @@ impl Signals {
         listeners.collect::<io::Result<_>>().map(Self).map_err(failed)
     }
 
-    /// The next signal. Dropping the future loses none.
+    /// Waits for the next signal. This method is cancel safe.
     pub async fn next(&mut self) -> Signal {
         poll_fn(|context| {
             let arrived = self
@@ -93,8 +94,9 @@ impl Signals {
     }
 }
 
-/// Waits for `asking`. If a signal comes first, or nobody is left who would read the answer, it drops the future, which
-/// withdraws the request. Then it runs `last_words` and ends the process. `notes` says whether it prints notes meanwhile.
+/// Runs `request` to completion, unless a termination signal arrives or the output pipe is closed first. In that case,
+/// drops the future to cancel the request, runs `cleanup`, and terminates the process. Set `watch_stderr` if the caller
+/// prints notices while it waits.
 pub async fn cancel_on_signal<F>(
     client: &Client,
     watch_stderr: bool,
@@ -115,8 +117,8 @@ where
     Ok(terminate_with_signal(signal))
 }
 
-/// Waits for a verb that leaves nothing behind. The first process of a container has no default handlers, so it must
-/// receive ending signals itself.
+/// Runs a subcommand that needs no cleanup. PID 1 in a container has no default signal actions, so it must handle
+/// termination signals itself.
 pub async fn exit_on_signal_if_init(subcommand: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
     if !getpid().is_init() {
         return subcommand.await;
@@ -128,25 +130,25 @@ pub async fn exit_on_signal_if_init(subcommand: impl Future<Output = Result<Exit
     }
 }
 
-/// Ends this process by the signal itself. If it exited normally instead, a shell would go on with its script.
+/// Terminates this process with `signal`. After a normal exit, the calling shell would continue its script.
 pub fn terminate_with_signal(signal: Signal) -> Exit {
-    // The first process of a container cannot end itself by a signal.
+    // PID 1 in a container cannot kill itself with a signal.
     if !getpid().is_init() {
-        // It did what it was told to. A core would say nothing, and hide that of a command.
+        // This is a requested shutdown, so a core dump would be useless and could overwrite the command's own.
         let _best_effort = set_dumpable_behavior(DumpableBehavior::NotDumpable);
         let _ended = signal_hook::low_level::emulate_default_handler(signal.as_raw());
     }
     Exit::Code(exit_code(signal))
 }
 
-/// The signals that this process ignores, one bit each. 0 if the kernel does not tell.
+/// Returns the bit mask of the signals that this process ignores, or 0 if it cannot be read.
 fn ignored_signal_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
-/// The exit code that shells use for a process that a signal ended.
+/// Returns the exit code that shells report for a process killed by `signal`.
 pub fn exit_code(signal: Signal) -> u8 {
     u8::try_from(128 + signal.as_raw()).unwrap_or(255)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use leasehold_client::{Client, ClientOptions, Error, Token};
 use tokio::sync::watch;
 
-/// The token and version that the observer saw last.
+/// The latest token and version that the observer has seen.
 type LastObserved = Option<(Token, u64)>;
 
 #[tokio::main]
@@ -49,7 +49,8 @@ async fn run_candidate(
     let client = Client::connect(ClientOptions { owner: name.to_owned(), ..options }).await?;
     let mut leadership = client.election("example/office").campaign("hello").await?;
     leadership.proclaim("goodbye").await?;
-    // A real leader works here until `leadership.lost()` resolves. This one waits until the observer has seen it.
+    // A real leader would work here until `leadership.lost()` resolves. This example waits until the observer has seen
+    // the new value.
     let goodbye = Some((leadership.token(), leadership.version()));
     let wait_result = observed_rx.wait_for(|observed| *observed >= goodbye).await;
     drop(wait_result);

@@ -45,7 +45,8 @@ async fn run_with_and_without_fencing() -> Result<()> {
     if lost_with == 0 && lost_without > 0 { Ok(()) } else { Err("expected lost updates only without fencing".into()) }
 }
 
-/// Makes a paused holder write late. Returns how many accepted increments are missing from the counter.
+/// Runs the scenario in which a paused holder writes late. Returns how many accepted increments are missing from the
+/// counter.
 async fn run_scenario(storage: Storage) -> Result<u64> {
     println!("Storage {} fencing:", if storage.fenced { "with" } else { "without" });
     let client = connect("the other process").await?;
@@ -94,7 +95,7 @@ async fn run_paused_holder(storage: &str, lock: &str) -> Result<()> {
         return Err("the lock was lost before the pause".into());
     }
     println!("holding under token {}, read {value}", guard.token());
-    // The process is stopped here. The parent writes the line that it waits for, and resumes it.
+    // The process is stopped here. The parent later writes a line to its stdin and resumes it.
     let mut resume_line = String::new();
     BufReader::new(tokio::io::stdin()).read_line(&mut resume_line).await?;
     let response = send_request(storage, &format!("write {} {}", value + 1, guard.token())).await?;
@@ -125,7 +126,7 @@ impl HolderProcess {
         Ok(Self { child, pid, stdin, lines: BufReader::new(stdout).lines() })
     }
 
-    /// Returns the holder's next line, which must begin with this text.
+    /// Returns the holder's next line of output, which must start with `prefix`.
     async fn expect_line(&mut self, prefix: &str) -> Result<String> {
         let line = tokio::time::timeout(STEP_TIMEOUT, self.lines.next_line()).await??.ok_or("the holder has exited")?;
         if line.starts_with(prefix) {
@@ -152,7 +153,8 @@ impl HolderProcess {
 
 // ---- The storage: it is unaware of locks, but compares tokens ----
 
-/// A counter behind a socket. It answers `read` with the counter, and `write VALUE TOKEN` with `accepted` or `rejected`.
+/// A counter served over TCP. It responds to `read` with the value, and to `write VALUE TOKEN` with `accepted` or
+/// `rejected`.
 struct Storage {
     address: String,
     fenced: bool,

@@ -1,4 +1,4 @@
-//! The name under which a task asks for locks.
+//! Actors, which identify the task that requests a lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl Actor {
         Self(format!("task-{:016x}", random::rng().random::<u64>()).into())
     }
 
-    /// Returns its name.
+    /// Returns the actor's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.0

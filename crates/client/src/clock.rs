@@ -1,8 +1,8 @@
-//! Reads real time. No other module of the client does.
+//! The client's clock. No other module of the client reads real time.
 //!
-//! The deadlines of leases count on a clock that goes on while the machine is suspended. A laptop that wakes up must
-//! know that its lease has run out. On Linux this is `CLOCK_BOOTTIME`, on macOS `CLOCK_MONOTONIC`, and on Windows the
-//! performance counter, which [`std::time::Instant`] reads there.
+//! Lease deadlines use a clock that keeps running while the machine is suspended, so that a laptop detects on wakeup
+//! that its lease has expired. This is `CLOCK_BOOTTIME` on Linux, `CLOCK_MONOTONIC` on macOS, and the performance
+//! counter (through [`std::time::Instant`]) on Windows.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl fmt::Debug for Clock {
 pub struct Moment(Duration);
 
 impl Moment {
-    /// Returns the moment that is this much later, saturating at the maximum.
+    /// Returns this moment plus `duration`, saturating at the maximum.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration))

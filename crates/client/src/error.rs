@@ -1,4 +1,4 @@
-//! The errors of the client.
+//! The client's error types.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use tonic::Code;
 
 use crate::loss::{Loss, describe_reason};
 
-/// The errors of the client. A lock that is held by another client is a normal result, not an error.
+/// An error returned by the client. A lock that is held by another client is a normal result, not an error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// An option has an invalid value.
@@ -15,7 +15,7 @@ pub enum Error {
     Options {
         /// The name of the option.
         field: &'static str,
-        /// What is wrong, including any limit.
+        /// A description of the problem, including any limit.
         problem: String,
     },
     /// The request is invalid, and had no effect.
@@ -23,7 +23,7 @@ pub enum Error {
     InvalidArgument {
         /// The invalid field.
         field: String,
-        /// What is wrong, including any limit.
+        /// A description of the problem, including any limit.
         message: String,
     },
     /// The cluster rejected the request, for example because of a stale token, an unknown lease or a limit. It had no
@@ -40,7 +40,7 @@ pub enum Error {
     /// No node could accept the request in time. It had no effect.
     #[error("unavailable: {message}")]
     Unavailable {
-        /// The last problem that the client saw.
+        /// The last error that the client encountered.
         message: String,
     },
     /// An attempt got no response, and any retry failed or was rejected. The request may have been applied, or may still
@@ -102,7 +102,7 @@ impl Error {
         }
     }
 
-    /// Returns whether a node said that the lease or session does not exist, or no longer.
+    /// Returns whether a node reported that the lease or session does not exist.
     pub(crate) fn is_session_not_found(&self) -> bool {
         matches!(self, Self::Refused { reason, .. } if reason == NO_SESSION_REASON)
     }
@@ -141,10 +141,10 @@ impl fmt::Display for Deadlock {
     }
 }
 
-/// The reason that a node gives if a session is not open.
+/// The error reason that a node returns if a session is not open.
 const NO_SESSION_REASON: &str = "NO_SESSION";
 
-/// Returns whether a node has refused an operation because its caller has no right to it. Nothing was done.
+/// Returns whether a node rejected the operation as unauthenticated or unauthorized. Such an operation has no effect.
 pub(crate) fn is_access_denied(error: &v1::Error) -> bool {
     matches!(Code::from(error.code), Code::PermissionDenied | Code::Unauthenticated)
 }

@@ -1,6 +1,6 @@
-//! The fuzz target of this crate (`tests/fuzz`), and inputs made from real data.
+//! This crate's fuzz target (`tests/fuzz`), and its seed inputs, which are built from real messages.
 //!
-//! It is there only for tests and for builds with `--cfg fuzzing`. The product has nothing of it.
+//! Compiled only for tests and with `--cfg fuzzing`, never into the product.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,24 +21,25 @@ use crate::wire::endpoints::Endpoints;
 use crate::wire::stream::Stream;
 use crate::{Wait, WatchTarget};
 
-/// A name, a function that runs one input and returns whether it was understood, and the seeds.
+/// A fuzz target: its name, a function that runs one input and returns whether it was accepted, and a function that
+/// returns the seeds.
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
-/// The targets of this crate.
+/// The fuzz targets of this crate.
 pub const TARGETS: &[Target] = &[("answers", answers, response_seeds)];
 
-/// A call that takes longer than this waits for something that no answer brings.
+/// A call that takes longer than this is waiting for a response that the input does not contain.
 const CALL_TIMEOUT: Duration = Duration::from_millis(if cfg!(fuzzing) { 2 } else { 500 });
 const SESSION_ID: &str = "00112233445566778899aabbccddeeff";
-/// An answer with this id goes to the open watch. Any other goes to the operation that was sent last.
+/// A response with this id is delivered to the open watch. All others go to the most recently sent operation.
 const WATCH_RESPONSE_ID: u64 = 1;
 
-/// Runs one call and answers what it sends. The first byte selects the call, and the rest has the answers in their
-/// order.
+/// Runs one client call against scripted responses. The first byte selects the call, and the rest encodes the responses
+/// in order.
 fn answers(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     let Ok(message) = v1::ConnectResponse::decode(bytes) else { return false };
-    // Many inputs answer nothing, and a test need not wait for their timeouts.
+    // Many inputs leave the call without a response. Tests pause time to avoid waiting for those timeouts.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(cfg!(test))
@@ -77,10 +78,10 @@ async fn deliver_responses(stream: &Stream, mut sent: mpsc::Receiver<v1::Operati
             answers: vec![v1::Answer { id: target_id.unwrap_or(id), answer }],
             leader: None,
         });
-        // The task that gets the answer runs first.
+        // Let the task that receives the response run first.
         tokio::task::yield_now().await;
     }
-    // From here on, nothing that is sent gets an answer.
+    // Discard all further operations without responding.
     while sent.recv().await.is_some() {}
 }
 

@@ -1,4 +1,4 @@
-//! The ids of leases and sessions, and fencing tokens. Each has a type of its own.
+//! Distinct types for lease ids, session ids and fencing tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -54,7 +54,7 @@ impl From<SessionId> for LeaseId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(u128);
 
-/// Lower ids belong to leases that the cluster made.
+/// Lower ids are reserved for leases that the cluster creates.
 const SESSION_ID_MIN: u128 = 1 << 64;
 
 impl SessionId {

@@ -54,8 +54,8 @@
 //! - The client does not poll for a lock: the cluster responds when the lock is granted.
 //! - The client does not infer the holder from the current thread or task. You specify the [`Actor`].
 
-// The folders use each other in one direction: api, acquire, lease, wire. Of the modules next to them, only `fuzzing`
-// uses a folder.
+// Dependencies run in one direction: `api`, `acquire`, `lease`, `wire`. Of the other top-level modules, only `fuzzing`
+// depends on these four.
 mod acquire;
 mod actor;
 mod api;

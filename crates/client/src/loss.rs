@@ -1,4 +1,4 @@
-//! Why a lock or a session is no longer held.
+//! The reasons why a lock or session is lost.
 
 use std::fmt;
 
@@ -28,23 +28,23 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// The end of a grant, as the cluster tells it.
+    /// Returns the loss for a grant that the cluster reported as ended.
     pub(crate) fn from_reason(reason: LossReason, note: &str) -> Self {
         Self::Ended { reason: known_reason(reason), note: note.to_owned() }
     }
 
-    /// Returns whether the cluster itself has said so. Then nothing is left to release.
+    /// Returns whether the cluster reported the loss, in which case there is nothing to release.
     pub(crate) fn is_reported_by_cluster(&self) -> bool {
         matches!(self, Self::Ended { .. } | Self::SessionEnded { .. })
     }
 }
 
-/// Returns `None` if the cluster does not remember the reason.
+/// Maps `Unspecified`, which means that the cluster no longer has the reason, to `None`.
 pub(crate) fn known_reason(reason: LossReason) -> Option<LossReason> {
     (reason != LossReason::Unspecified).then_some(reason)
 }
 
-/// Returns `lease closed` for `LOSS_REASON_LEASE_CLOSED`.
+/// Formats a reason for display, for example `lease closed` for `LOSS_REASON_LEASE_CLOSED`.
 pub(crate) fn describe_reason(reason: LossReason) -> String {
     reason.as_str_name().trim_start_matches("LOSS_REASON_").to_lowercase().replace('_', " ")
 }

@@ -1,4 +1,4 @@
-//! How a lock is held: a type if the program knows the mode, and a value if its input decides.
+//! Lock modes: marker types for modes known at compile time, and values for modes chosen at run time.
 
 use leasehold_proto::v1;
 
@@ -46,7 +46,7 @@ pub enum LockMode {
 pub struct LockSpec {
     /// The name: 1 to 512 bytes without control characters.
     pub name: String,
-    /// The mode.
+    /// The mode to acquire the lock in.
     pub mode: LockMode,
 }
 
@@ -86,9 +86,9 @@ impl<S: Into<String>> From<S> for LockSpec {
 /// A lock that was granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantInfo {
-    /// Its name.
+    /// The name of the lock.
     pub name: String,
-    /// How it is held.
+    /// The mode in which the lock is held.
     pub mode: LockMode,
     /// The fencing token of the grant.
     pub token: Token,

@@ -1,4 +1,4 @@
-//! Lets tests and traces see what a client sends and receives.
+//! A hook that lets tests and tracing observe a client's requests and responses.
 
 use std::fmt;
 
@@ -11,9 +11,9 @@ use leasehold_proto::v1::{answer::Answer, operation::Operation};
 pub trait Observer: fmt::Debug + Send + Sync + 'static {
     /// Called before an operation is sent. The returned number is passed back with the response.
     fn sent(&self, operation: &Operation) -> u64;
-    /// Called with the response (repeatedly, for a watch). Not called if the caller has gone or the stream has ended.
+    /// Called with the response (repeatedly, for a watch). Not called if the call was dropped or the stream has ended.
     fn answered(&self, number: u64, answer: &Answer);
-    /// Called when the response is no longer awaited, because the caller has gone or the stream has ended. Not called
+    /// Called when the response is no longer awaited, because the call was dropped or the stream has ended. Not called
     /// for a watch.
     fn given_up(&self, _number: u64) {}
 }

@@ -56,7 +56,7 @@ pub struct ClientOptions {
     pub drift_max_ppm: u32,
     /// The source of real time.
     pub clock: Clock,
-    /// How connections to nodes are opened.
+    /// The dialer that opens connections to nodes.
     pub dialer: Dialer,
     /// Receives every request and response.
     pub observer: Option<Arc<dyn Observer>>,
@@ -98,7 +98,8 @@ impl ClientOptions {
         }
         let path = |name| match settings::read_env_var(name) {
             Ok(path) => path.map(|path| path.text.into()),
-            // The file may be called so. If not, opening it fails, and that error shows no secret.
+            // Use the raw value, which may be a real file name. If not, opening it fails with an error that reveals no
+            // secret.
             Err(_) => std::env::var_os(name),
         };
         if let Some(token) = path(TOKEN_VARIABLE) {
@@ -154,7 +155,7 @@ impl ClientOptions {
 
     fn with_tls(mut self, field: &'static str, path: &Path, tls: Result<ClientTls, String>) -> Result<Self, Error> {
         let tls = tls.map_err(|why| Error::Options { field, problem: format!("{} {why}", display_path(path)) })?;
-        // A field of its own would break programs that name all fields.
+        // Stored in the dialer, because a new field would break code that uses an exhaustive struct literal.
         self.dialer = self.dialer.encrypted(&tls);
         Ok(self)
     }
@@ -176,7 +177,7 @@ impl ClientOptions {
     }
 
     fn with_token_source(mut self, token: TokenSource) -> Self {
-        // A field of its own would break programs that name all fields.
+        // Stored in the dialer, because a new field would break code that uses an exhaustive struct literal.
         self.dialer = self.dialer.naming(token);
         self
     }
@@ -185,7 +186,7 @@ impl ClientOptions {
     /// available. If you set `dialer`, do so first.
     #[must_use]
     pub fn without_discovery(mut self) -> Self {
-        // A field of its own would break programs that name all fields.
+        // Stored in the dialer, because a new field would break code that uses an exhaustive struct literal.
         self.dialer = self.dialer.to_given_addresses();
         self
     }
@@ -220,7 +221,7 @@ impl ClientOptions {
         }
     }
 
-    /// Checks the options.
+    /// Returns [`Error::Options`] if an option is invalid.
     pub fn validate(&self) -> Result<(), Error> {
         let reject = |field, problem: String| Err(Error::Options { field, problem });
         if self.endpoints.is_empty() {
@@ -253,18 +254,17 @@ impl ClientOptions {
         Ok(())
     }
 
-    /// Returns whether the endpoints are the default.
     pub(crate) fn has_default_endpoints(&self) -> bool {
         self.endpoints == [ENDPOINT_DEFAULT]
     }
 
-    /// Returns how much of a span the client can count on.
+    /// Returns `duration` minus the margin for clock drift.
     pub(crate) fn minus_drift(&self, duration: Duration) -> Duration {
         duration.mul_f64(1.0 - f64::from(self.drift_max_ppm) / 1e6)
     }
 }
 
-/// Returns the addresses in a list as people write it.
+/// Splits a list of addresses on commas, semicolons and whitespace, and strips quotes and URL syntax.
 fn parse_addresses(list: &str) -> Vec<String> {
     let items =
         list.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).map(settings::trim_quotes_and_whitespace);
@@ -272,7 +272,7 @@ fn parse_addresses(list: &str) -> Vec<String> {
     items.map(strip_url_parts).filter(|item| !item.is_empty()).collect()
 }
 
-/// Reads the words that the program `leasehold` takes, too.
+/// Accepts the same boolean spellings as the `leasehold` command.
 fn parse_bool(text: &str) -> Option<bool> {
     match text.to_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Some(true),
@@ -281,7 +281,7 @@ fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Returns why this is no address, with the right form if it is known.
+/// Explains why `endpoint` is invalid, and suggests the correct form where possible.
 fn describe_invalid_endpoint(endpoint: &str) -> String {
     if let Some(rest) = endpoint.strip_prefix("https://") {
         format!("{endpoint:?} is a URL: use {rest}, and enable TLS with the cluster's secret or CA certificate")

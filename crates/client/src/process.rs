@@ -1,8 +1,7 @@
-//! What others are told of this process: its user, its machine and its number.
+//! The identity of this process as shown to other clients: user, host and process id.
 
 use leasehold_platform::{settings, simulation};
 
-/// The variable that names the user.
 const USER_VARIABLE: &str = if cfg!(windows) { "USERNAME" } else { "USER" };
 
 /// Returns `user@host:pid` for this process.
@@ -12,12 +11,12 @@ pub fn default_owner() -> String {
     format!("{user}@{}:{}", host_name(), process_id())
 }
 
-/// Returns the number of this process. In a simulation it is the same in every run.
+/// Returns the process id, or a fixed value in a simulation so that runs are deterministic.
 pub(crate) fn process_id() -> u32 {
     if simulation::is_running() { 1 } else { std::process::id() }
 }
 
-/// Returns the name of this machine.
+/// Returns the host name, or `localhost` if it cannot be determined.
 pub(crate) fn host_name() -> String {
     let host = system_host_name().unwrap_or_default();
     let host = host.trim();
@@ -39,7 +38,7 @@ fn system_host_name() -> Option<String> {
     env_var("COMPUTERNAME")
 }
 
-/// Returns the user that this process runs as. Services and containers run without the variable.
+/// Returns the user that this process runs as. Needed because `USER` is unset in services and containers.
 #[cfg(unix)]
 fn process_user() -> String {
     let uid = rustix::process::getuid().as_raw();
@@ -51,7 +50,7 @@ fn process_user() -> String {
     "unknown".to_owned()
 }
 
-/// Returns the name of a local user.
+/// Looks up a user name in `/etc/passwd`.
 #[cfg(unix)]
 fn user_name(uid: u32) -> Option<String> {
     let users = std::fs::read_to_string("/etc/passwd").ok()?;

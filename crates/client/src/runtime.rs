@@ -1,4 +1,4 @@
-//! The async runtime of the client: how tasks are spawned, and how they sleep.
+//! The client's interface to the async runtime: spawning tasks, sleeping and timeouts.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,25 +7,25 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The longest time for which [`left_at_most`] trusts a timer.
+/// The longest that [`wait_until_remaining_at_most`] sleeps without reading the clock.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Spawns the client's tasks on the runtime that the client was made on, also from a `drop` outside of it. It counts
-/// the tasks that should end before the process does.
+/// Spawns tasks on the runtime that the client was created on, even from a `drop` outside that runtime. Tracks the
+/// tasks that should finish before the process exits.
 #[derive(Debug, Clone)]
 pub(crate) struct Spawner {
     handle: Handle,
-    /// The number of errands under way: cancels and releases in the background, whose caller has gone.
+    /// The number of running tracked tasks, such as background cancellations and releases.
     tracked_tasks: watch::Sender<usize>,
 }
 
 impl Spawner {
-    /// Uses the current runtime. Like tokio, it panics if there is none.
+    /// Uses the current tokio runtime. Panics if there is none.
     pub(crate) fn current() -> Self {
         Self { handle: Handle::current(), tracked_tasks: watch::Sender::new(0) }
     }
 
-    /// Spawns a task that lives as long as the client.
+    /// Spawns an untracked task, which may run for as long as the client lives.
     pub(crate) fn spawn<F>(&self, task: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -49,19 +49,17 @@ impl Spawner {
         *self.tracked_tasks.borrow() > 0
     }
 
-    /// Waits until no errand is under way.
     pub(crate) async fn wait_for_tracked_tasks(&self) {
         wait_for_zero(&self.tracked_tasks).await;
     }
 }
 
-/// Waits until the count is zero.
 pub(crate) async fn wait_for_zero(count: &watch::Sender<usize>) {
-    // This cannot fail, because the caller has the sender.
+    // Cannot fail, because the caller holds the sender.
     let _ = count.subscribe().wait_for(|count| *count == 0).await;
 }
 
-/// Counts one thing from its beginning to its end, in whatever way it ends.
+/// Increments a counter on creation and decrements it on drop.
 pub(crate) struct CountGuard(watch::Sender<usize>);
 
 impl CountGuard {
@@ -77,19 +75,19 @@ impl Drop for CountGuard {
     }
 }
 
-/// Sleeps. Timers do not count the time in which the machine is suspended, so callers that guard a lease must read the
-/// clock afterwards.
+/// Sleeps for `duration`. Timers stop while the machine is suspended, so callers that guard a lease must read the clock
+/// afterward.
 pub(crate) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Returns the output of the future, or `None` after `span`.
+/// Returns the output of the future, or `None` if it times out.
 pub(crate) async fn with_timeout<F: Future>(duration: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(duration, future).await.ok()
 }
 
-/// Waits until at most `margin` is left, or `lost` is cancelled. It reads the clock often, because timers do not count
-/// the time in which the machine is suspended.
+/// Waits until at most `margin` is left, or `lost` is cancelled. Reads the clock frequently, because timers stop while
+/// the machine is suspended.
 pub(crate) async fn wait_until_remaining_at_most(
     margin: Duration,
     lost: &CancellationToken,

@@ -1,4 +1,4 @@
-//! The answers of the cluster as types of the client.
+//! The client's result types, converted from the cluster's responses.
 
 use std::time::Duration;
 
@@ -48,12 +48,12 @@ pub enum Acquisition {
 /// The locks that were granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acquired {
-    /// The first lock.
+    /// The name of the first lock.
     pub name: String,
-    /// The fencing token of its grant.
+    /// The fencing token of the first lock.
     pub token: Token,
-    /// The lease or session that the grants are attached to. Empty if a conversion was granted after its caller gave
-    /// up.
+    /// The lease or session that the grants are attached to. Empty if a conversion was granted after its caller timed
+    /// out.
     pub lease: LeaseId,
     /// The remaining lease time, as reported by the cluster.
     pub ttl: Duration,
@@ -61,7 +61,7 @@ pub struct Acquired {
     pub deadline: Moment,
     /// All locks, in the order requested.
     pub grants: Vec<GrantInfo>,
-    /// The number of grants under the lease or session that had been force-released at that point.
+    /// The number of force-released grants under the lease or session at the time of this grant.
     pub(crate) force_release_count: u64,
 }
 
@@ -93,14 +93,14 @@ pub enum Renewed {
 pub struct Released {
     /// Whether the release ended the grant. If not, the grant had already ended.
     pub released: bool,
-    /// Why it had already ended, if known.
+    /// Why the grant had already ended, if known.
     pub reason: Option<v1::LossReason>,
 }
 
 /// The outcome for one lock when several are released.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReleasedLock {
-    /// The lock.
+    /// The name of the lock.
     pub name: String,
     /// The token of the grant.
     pub token: Token,
@@ -115,9 +115,9 @@ pub struct ReleasedLock {
 /// The outcome of closing a lease or session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseClosed {
-    /// Whether the call ended it. If not, it had already ended.
+    /// Whether this call closed the lease or session. If not, it had already ended.
     pub closed: bool,
-    /// How many grants ended with it.
+    /// The number of grants that ended with the lease or session.
     pub grants_ended: u32,
 }
 

@@ -1,7 +1,7 @@
-//! What the instruction counts (`tests/instructions`) call in this crate: the queue of the proposer, its entries, and
-//! both ends of forwarding, without a node around them.
+//! Harnesses for the instruction-count benchmarks (`tests/instructions`). They exercise the proposer's queue, batching
+//! and both ends of forwarding without a running node.
 //!
-//! This exists only in builds with the feature `counted`. None of it is in the product.
+//! Compiled only with the `counted` feature, and not part of release builds.
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -14,7 +14,7 @@ use crate::leader::forward::{self, ForwardedProposal, PendingReplies};
 use crate::leader::proposer::batch::{COMMANDS_PER_ENTRY_MAX, PendingProposals};
 use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
 
-/// The leader's part: a proposer's queue, and the answers to one other node.
+/// The leader's side: the proposer's queue, and the responses to one follower.
 pub struct LeaderHarness {
     handle: ProposerHandle,
     proposals: mpsc::Receiver<Proposal>,
@@ -32,7 +32,7 @@ impl Default for LeaderHarness {
 }
 
 impl LeaderHarness {
-    /// Nothing waits.
+    /// Creates a harness with an empty queue.
     #[must_use]
     pub fn new() -> Self {
         let (handle, proposals) = ProposerHandle::new();
@@ -48,7 +48,7 @@ impl LeaderHarness {
         }
     }
 
-    /// As calls on this node do: each queues its command, and waits.
+    /// Queues the commands as if they were requests on this node.
     pub fn propose(&mut self, commands: &[Bytes]) {
         for command in commands {
             let (reply, receiver) = oneshot::channel();
@@ -57,7 +57,7 @@ impl LeaderHarness {
         }
     }
 
-    /// As the proposer does: what is queued becomes the bytes of an entry.
+    /// Encodes the queued commands as one entry, as the proposer does.
     pub fn build_entry(&mut self, at: LogTime, leader: LeaderStamp) -> Bytes {
         self.take_queued();
         let taken = self.pending.take_batch(true, |_| 0);
@@ -65,23 +65,23 @@ impl LeaderHarness {
         codec::encode_batch(at, leader, &taken.commands)
     }
 
-    /// How many commands are in the last entry. After this call no caller waits for them.
+    /// Returns the number of commands in the last entry, and drops their reply channels.
     pub fn in_last_entry(&mut self) -> usize {
         self.receivers.clear();
         std::mem::take(&mut self.in_last_entry).len()
     }
 
-    /// What another node forwarded, from bytes into the queue.
+    /// Decodes a forwarded message and queues its commands.
     ///
     /// # Panics
-    /// When the message is malformed.
+    /// If the message is malformed.
     pub fn receive(&mut self, message: Vec<u8>) {
         let message = pb::ForwardRequest::decode(Bytes::from(message)).expect("a message that was just encoded");
         forward::propose_forwarded(message, || LEVEL_MAX, &self.handle, &self.result_sender)
             .expect("commands that were just encoded");
     }
 
-    /// What is queued comes to these outcomes.
+    /// Completes the queued commands with these outcomes.
     pub fn complete(&mut self, outcomes: Vec<Outcome>) {
         self.take_queued();
         for (proposal, outcome) in self.pending.drain().zip(outcomes) {
@@ -89,7 +89,7 @@ impl LeaderHarness {
         }
     }
 
-    /// The outcomes of what was forwarded, as bytes.
+    /// Encodes the outcomes of the forwarded commands as one response.
     pub fn encode_response(&mut self) -> Vec<u8> {
         let mut completed = Vec::new();
         let _ = self.results.recv_many(&mut completed, COMMANDS_PER_ENTRY_MAX).now_or_never();
@@ -103,7 +103,7 @@ impl LeaderHarness {
     }
 }
 
-/// The part of the node that forwards.
+/// The forwarding node's side.
 #[derive(Default)]
 pub struct FollowerHarness {
     buffer: Vec<ForwardedProposal>,
@@ -113,13 +113,13 @@ pub struct FollowerHarness {
 }
 
 impl FollowerHarness {
-    /// Nothing was sent.
+    /// Creates a harness with no pending commands.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Calls on this node wait with these commands.
+    /// Queues the commands for forwarding, as if they were requests on this node.
     pub fn enqueue(&mut self, commands: &[Bytes]) {
         for command in commands {
             let (reply, receiver) = oneshot::channel();
@@ -128,29 +128,29 @@ impl FollowerHarness {
         }
     }
 
-    /// All that waits, as the bytes of one message.
+    /// Encodes all queued commands as one message.
     ///
     /// # Panics
-    /// When it does not fit into one message.
+    /// If they do not fit into one message.
     pub fn encode_request(&mut self) -> Vec<u8> {
         let mut messages = forward::pack_commands(&mut self.buffer, &mut self.in_flight, &mut self.next_id);
         assert_eq!(messages.len(), 1, "one message was expected");
         messages.pop().unwrap_or_default().encode_to_vec()
     }
 
-    /// The leader's answer, from bytes to the calls that wait.
+    /// Decodes the leader's response and delivers the results to the pending requests.
     ///
     /// # Panics
-    /// When the message is malformed.
+    /// If the message is malformed.
     pub fn handle_response(&mut self, response: Vec<u8>) {
         let message = pb::ForwardResponse::decode(Bytes::from(response)).expect("a message that was just encoded");
         forward::deliver_results(message, &mut self.in_flight);
     }
 
-    /// What the calls were told.
+    /// Returns the outcomes that the requests have received.
     ///
     /// # Panics
-    /// When one of them was not told an outcome.
+    /// If a request has not received an outcome.
     pub fn take_outcomes(&mut self) -> Vec<Outcome> {
         let take_outcome = |mut receiver: oneshot::Receiver<ProposalResult>| match receiver.try_recv() {
             Ok(ProposalResult::Applied(outcome)) => outcome,

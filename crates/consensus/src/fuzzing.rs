@@ -1,6 +1,6 @@
-//! What the fuzz targets of this crate do with an input (`tests/fuzz`), and inputs made from real data.
+//! This crate's fuzz targets (`tests/fuzz`), and seed inputs built from valid data.
 //!
-//! There for tests and for builds with `--cfg fuzzing` alone: nothing of it is in the product.
+//! Compiled only for tests and with `--cfg fuzzing`, and not part of release builds.
 
 use bytes::Bytes;
 use leasehold_proto::peer as pb;
@@ -19,10 +19,11 @@ use crate::transport::{
 };
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Member, Membership, Term, Vote};
 
-/// Name, what is done with an input (whether it was understood), and seeds.
+/// A fuzz target: its name, a function that runs an input and returns whether it was valid, and a function that returns
+/// seeds.
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
-/// The targets of this crate.
+/// All fuzz targets of this crate.
 pub const TARGETS: &[Target] = &[
     ("log_records", log_store::run_records, log_store::record_seeds),
     ("log_marks", log_store::run_markers, log_store::marker_seeds),
@@ -54,7 +55,7 @@ fn membership() -> Membership {
     Membership::new(vec![[1, 2, 3].into()], nodes).expect("all voters are there")
 }
 
-/// One entry of each kind.
+/// Returns entries of every kind.
 pub(crate) fn sample_entries() -> Vec<Entry> {
     let batch = codec::encode_batch(leasehold_state_machine::LogTime(5), crate::types::leader_stamp(LEADER), &[]);
     let payloads = [
@@ -66,7 +67,7 @@ pub(crate) fn sample_entries() -> Vec<Entry> {
     payloads.into_iter().zip(1..).map(|(payload, index)| Entry { log_id: log_id(index), payload }).collect()
 }
 
-/// A membership, as entries, the header row and snapshots hold it.
+/// Decodes a membership in the encoding used by log entries, the header row and snapshots.
 fn run_memberships(data: &[u8]) -> bool {
     let id = leasehold_state_machine::EntryId::default();
     let Ok(stored) = crate::types::stored_membership(Some((id, data))) else { return false };
@@ -87,7 +88,7 @@ fn membership_nodes() -> std::collections::BTreeMap<u64, Member> {
     membership().nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
 
-/// The payload of the identity file.
+/// Decodes the payload of the identity file.
 fn run_identities(data: &[u8]) -> bool {
     let Ok(identity) = codec::decode::<Identity>(data) else { return false };
     assert_eq!(codec::decode::<Identity>(&codec::encode(&identity)), Ok(identity));
@@ -99,7 +100,7 @@ fn identity_seeds() -> Vec<Vec<u8>> {
     vec![identity(None), identity(Some(ClusterId(1 << 100)))]
 }
 
-/// A message between nodes; its first byte says which. What is understood means the same, written and read again.
+/// Decodes a peer message, whose type is selected by the first byte. A valid message must survive a round trip.
 fn run_peer_messages(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     match kind % 9 {
@@ -228,7 +229,7 @@ fn peer_message_seeds() -> Vec<Vec<u8>> {
     seeds.into_iter().map(|(kind, bytes)| [vec![kind], bytes].concat()).collect()
 }
 
-/// The headers of a peer message: sender, receiver, cluster, one a line.
+/// Parses the headers of a peer message: sender, recipient and cluster, one per line.
 fn run_peer_headers(data: &[u8]) -> bool {
     let mut metadata = MetadataMap::new();
     for (header, value) in [FROM_HEADER, TO_HEADER, CLUSTER_HEADER].into_iter().zip(data.split(|byte| *byte == b'\n')) {
@@ -261,7 +262,7 @@ fn peer_header_seeds() -> Vec<Vec<u8>> {
 #[path = "../../../tests/fuzz/src/replay.rs"]
 mod replay;
 
-/// Takes longer than 5 s: every input that the fuzz targets have kept, thousands of logs.
+/// Takes longer than 5 s: it replays the whole fuzz corpus, which opens thousands of logs.
 #[test]
 fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");

@@ -1,4 +1,4 @@
-//! What a node is started with.
+//! Startup options of a node.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,81 +15,86 @@ use crate::types::clock::Clock;
 /// Everything that a node needs to start. Addresses are `HOST:PORT`.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// The number of this node. It stays the same when the node gets a new data folder.
+    /// This node's number. It stays the same when the data directory is replaced.
     pub node_id: u64,
-    /// Folder of the log, the checkpoint, the snapshots and the identity. Belongs to this node alone.
+    /// Directory for the log, the checkpoint, the snapshots and the identity. Must not be shared with another node.
     pub data_dir: PathBuf,
-    /// Where peers reach this node. Must be among `peers` under `node_id`.
+    /// The address that peers connect to. Must equal the entry for `node_id` in `peers`.
     pub peer_address: String,
-    /// Where clients reach this node (shown in the cluster status).
+    /// The address that clients connect to, as shown in the cluster status.
     pub client_address: String,
-    /// All members of a new cluster with their peer addresses, this node included.
+    /// The peer addresses of all members of a new cluster, including this node.
     pub peers: BTreeMap<u64, String>,
-    /// Form a new cluster once all peers say that they are new.
+    /// Whether to bootstrap a new cluster once all peers report that they are new.
     pub bootstrap: bool,
-    /// Join a formed cluster that does not know this node yet.
+    /// Whether to join an existing cluster that this node is not yet a member of.
     pub join: bool,
-    /// Form the new cluster alone, in the place of a lost one. Does nothing on a data folder of a formed cluster.
+    /// If set, this node bootstraps a cluster on its own to replace a lost one. Has no effect if the data directory
+    /// already belongs to a bootstrapped cluster.
     pub restore: Option<RestoreOptions>,
-    /// The highest format level that this node claims to support, at most [`LEVEL_MAX`]. Lower ones are for tests and
-    /// for rehearsing an upgrade.
+    /// The highest format level that this node advertises, at most [`LEVEL_MAX`]. Lower values are for tests and for
+    /// rehearsing an upgrade.
     pub level_max: u32,
     /// Leadership returns to the healthy voter with the highest priority.
     pub leader_priority: u32,
-    /// Timing and sizes.
+    /// Timeouts and size limits.
     pub tuning: Tuning,
-    /// Real time.
+    /// The source of real time.
     pub clock: Clock,
-    /// What log and checkpoint are kept on.
+    /// The storage backend for the log and the checkpoint.
     pub storage: Storage,
-    /// How peers are reached.
+    /// Opens connections to peers.
     pub dialer: Dialer,
 }
 
-/// How a cluster takes the place of a lost one. One node forms it, and the others join.
+/// Options for replacing a lost cluster. One node bootstraps the new cluster, and the others join it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreOptions {
-    /// What was saved of the lost cluster.
+    /// A backup of the lost cluster.
     pub backup: Option<Backup>,
-    /// For how long nothing is granted, because holders may still believe in their locks. None: for as long as a lease
-    /// of the lost cluster can last.
+    /// How long no locks are granted, because holders in the lost cluster may still be using theirs. Defaults to the
+    /// longest time that a lease of the lost cluster can last.
     pub grace_period: Option<Duration>,
 }
 
-/// Timing and sizes of a node. The heartbeat and election timeouts are minimums: they grow with the round trip.
+/// Timeouts and size limits of a node. The heartbeat interval and the election timeouts are minimums: they grow with
+/// the round-trip time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tuning {
-    /// How often a leader without other messages shows that it lives.
+    /// Interval between heartbeats from a leader that has nothing else to send.
     pub heartbeat: Duration,
-    /// A follower without word from a leader stands for election after a random time between this …
+    /// Lower bound of the randomized election timeout.
     pub election_min: Duration,
-    /// … and this.
+    /// Upper bound of the randomized election timeout.
     pub election_max: Duration,
-    /// Entries between two snapshots.
+    /// Number of entries between two snapshots.
     pub snapshot_entries: u64,
-    /// Entries kept behind a snapshot, for followers that lag a little.
+    /// Number of entries retained before a snapshot, for followers that lag slightly.
     pub keep_entries: u64,
-    /// How long the log may be, in bytes and roughly, while the tables are small. Above that the node writes a snapshot
-    /// and shortens the log, however few entries it has. A node that was away may have to apply as much.
+    /// Approximate limit on the size of the log, in bytes, while the state is small. Above it, the node writes a
+    /// snapshot and purges the log regardless of the number of entries. A node that was offline may have to apply this
+    /// much.
     pub replay_bytes: u64,
-    /// The same for tables of any size, so that the log does not fill the disk.
+    /// Like `replay_bytes`, but applies regardless of the size of the state, so that the log does not fill the disk.
     pub log_bytes_max: u64,
-    /// Time between two checkpoints. If one takes more than a twentieth of this, they come further apart, up to 5 s.
+    /// Interval between checkpoints. If a checkpoint takes more than a twentieth of this, the interval grows, up to 5
+    /// s.
     pub checkpoint_interval: Duration,
     /// Bound on the drift between a client's clock and a leader's, in parts per million.
     pub drift_max_ppm: u32,
-    /// The longest time that a follower, or a node without a leader, holds a call before it answers UNAVAILABLE. Nearly
-    /// every election is over by then. A client that was refused at once would only come back.
+    /// How long a follower, or a node without a leader, keeps a request waiting before it returns UNAVAILABLE. Almost
+    /// all elections finish within this time, and a client that was rejected immediately would only retry.
     pub leader_wait_max: Duration,
 }
 
 impl Default for Tuning {
     fn default() -> Self {
         Self {
-            // Heartbeats are most of what an idle cluster does. A longer interval would need longer election time-outs.
+            // Heartbeats are most of the work in an idle cluster, but a longer interval would need longer election
+            // timeouts.
             heartbeat: Duration::from_millis(100),
-            // These decide how long a frozen leader goes unnoticed. A leader whose process has ended is replaced sooner
-            // (`lead::failover`). An hour under full load has no false election with these values.
+            // These determine how long a frozen leader goes undetected. A leader whose process has exited is replaced
+            // sooner (`leader::failover`). With these values, an hour under full load causes no spurious election.
             election_min: Duration::from_millis(200),
             election_max: Duration::from_millis(400),
             snapshot_entries: 50_000,
@@ -103,12 +108,12 @@ impl Default for Tuning {
     }
 }
 
-/// A linearizable read asks a quorum within [`Tuning::leader_wait_max`], even when the leader is known. So it needs
-/// this much.
+/// Lower bound for [`Tuning::leader_wait_max`]. A linearizable read must confirm a quorum within that time, even if the
+/// leader is known.
 const LEADER_WAIT_MIN: Duration = Duration::from_millis(100);
 
 impl NodeOptions {
-    /// Checks the options against each other.
+    /// Checks that the options are in range and consistent with each other.
     pub fn validate(&self) -> Result<(), OptionsError> {
         let reject = |field, problem: String| Err(OptionsError { field, problem });
         if self.node_id == 0 {

@@ -1,4 +1,4 @@
-//! For tests: a real node that forms a cluster of its own.
+//! Test helpers that run a real single-node cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,7 +26,7 @@ impl ApplyObserver for NoopObserver {
     fn reset(&self, _: &StateMachine) {}
 }
 
-/// Starts node 1 in this folder. Returns once the cluster is founded, with what the membership says about the node.
+/// Starts node 1 in `data_dir` and waits for the bootstrap. Returns the node and its membership record.
 pub(crate) async fn start(data_dir: &Path) -> (Node, Member) {
     start_with(data_dir, Tuning::default(), Storage::files()).await
 }

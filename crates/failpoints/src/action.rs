@@ -1,4 +1,4 @@
-//! What can happen at a failpoint, and how that is written.
+//! Failpoint actions and their text syntax.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,26 +7,25 @@ use rustix::io::Errno;
 
 use crate::Kind;
 
-/// The longest delay that can be set, so that a mistake does not hold up a node for hours.
+/// The longest allowed delay, so that a typo cannot stall a node for hours.
 const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// What happens.
+/// The fault that a failpoint injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// The process is gone, as by kill -9.
+    /// Kills the process, like `kill -9`.
     Abort,
-    /// The step fails.
+    /// Fails the step with this error.
     Error(Errno),
-    /// The step takes so much longer.
+    /// Delays the step by this duration.
     Delay(Duration),
-    /// The step waits until the failpoint is set to something else.
+    /// Blocks the step until the failpoint is reconfigured.
     Pause,
-    /// The step is left out.
     Skip,
 }
 
 impl Action {
-    /// Whether it can happen at such a place.
+    /// Returns whether a failpoint of this kind supports the action.
     pub(crate) fn is_allowed_for(self, kind: Kind) -> bool {
         match self {
             Self::Abort | Self::Delay(_) | Self::Pause => true,
@@ -36,18 +35,18 @@ impl Action {
     }
 }
 
-/// An action, and when it begins and ends: `ACTION[,after=N][,times=N]`.
+/// An action and the hits on which it fires: `ACTION[,after=N][,times=N]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) action: Action,
-    /// Hits that pass before it.
+    /// The number of hits to ignore before the action first fires.
     pub(crate) after: u64,
-    /// How often it is taken; None: always.
+    /// The maximum number of times the action fires, or `None` for no limit.
     pub(crate) times: Option<u64>,
 }
 
 impl Plan {
-    /// Reads `off` (None) or a plan; an error says what can be written.
+    /// Parses a plan. Returns `None` for `off`. Errors describe the expected syntax.
     pub(crate) fn parse(text: &str) -> Result<Option<Self>, String> {
         let mut words = text.trim().split(',');
         let word = words.next().unwrap_or_default();

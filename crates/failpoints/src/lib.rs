@@ -1,11 +1,11 @@
-//! Places in a node where a test can make something go wrong: the process ends, a disk fails, or a step takes its time.
+//! Failpoints: places in a node where a test can inject a crash, a disk error or a delay.
 //!
-//! [`failpoint!`] marks a place, and [`POINTS`] lists all of them. Without the feature `failpoints`, the macro only
-//! checks the name while it compiles, and nothing of it is in the binary. With the feature, `registry` holds what
-//! happens where.
+//! [`failpoint!`] declares a failpoint, and [`POINTS`] lists them all. Without the `failpoints` feature, the macro only
+//! checks the name at compile time and adds no code to the binary. With the feature, `registry` holds the action
+//! configured for each failpoint.
 //!
-//! The crate `fail` is not enough here. It has no way to end the process, counts nothing, and takes any name. A pause
-//! in it blocks a thread of the async runtime, together with every task that waits behind it.
+//! The `fail` crate is not sufficient: it cannot kill the process, does not count hits, and accepts any name. Its pause
+//! action also blocks a worker thread of the async runtime, along with every task queued on that thread.
 
 #[cfg(feature = "failpoints")]
 mod action;
@@ -15,14 +15,14 @@ pub mod registry;
 
 pub use points::{Failpoint, Kind, POINTS, index_of};
 
-/// Marks a place. How it is written depends on what can go wrong there:
+/// Declares a failpoint. The form determines which faults it supports:
 ///
 /// - `failpoint!("log::append::before")?;` may return an [`std::io::Error`].
-/// - `if failpoint!("log::sync::before", step)? { … }` may do that too, or leave the step out.
-/// - `if failpoint!("log::flush::before", skip) { … }` may leave the step out.
+/// - `if failpoint!("log::sync::before", step)? { … }` may return an error or skip the step.
+/// - `if failpoint!("log::flush::before", skip) { … }` may skip the step.
 /// - `failpoint!("grant::answer::before", pass);` does neither.
 ///
-/// At all of them the process may end or wait. The names are checked against [`POINTS`] at compile time.
+/// Every form can also abort, delay or pause. Names are checked against [`POINTS`] at compile time.
 #[cfg(feature = "failpoints")]
 #[macro_export]
 macro_rules! failpoint {
@@ -44,7 +44,7 @@ macro_rules! failpoint {
     }};
 }
 
-/// Marks a place where nothing happens, because this build has no failpoints.
+/// Declares a failpoint. Without the `failpoints` feature, this only checks the name at compile time.
 #[cfg(not(feature = "failpoints"))]
 #[macro_export]
 macro_rules! failpoint {

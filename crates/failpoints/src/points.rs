@@ -1,24 +1,24 @@
-//! All failpoints, one line each. A test compares them with the sources.
+//! The list of all failpoints. A test checks it against the source code.
 
-/// What can happen at a place. At every place the process can also end or wait.
+/// The faults that a failpoint supports in addition to abort, delay and pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing else.
+    /// No additional faults.
     Plain,
-    /// An error.
+    /// Can return an error.
     Fallible,
-    /// The step may be left out.
+    /// Can skip the step.
     Skippable,
-    /// An error, or the step may be left out.
+    /// Can return an error or skip the step.
     FallibleSkippable,
 }
 
-/// One place.
+/// The name and kind of a failpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Failpoint {
     /// `area::step::before` or `area::step::after`.
     pub name: &'static str,
-    /// What can happen there.
+    /// The faults that this failpoint supports.
     pub kind: Kind,
 }
 
@@ -41,7 +41,7 @@ const fn fallible_skippable(name: &'static str) -> Failpoint {
 /// All failpoints.
 #[rustfmt::skip]
 pub const POINTS: &[Failpoint] = &[
-    // Small files that are replaced as a whole: the identity, the log's format.
+    // Small files that are replaced atomically: the identity and the log format.
     fallible("record::create::before"),
     fallible("record::write::before"),
     fallible("record::write::after"),
@@ -51,14 +51,14 @@ pub const POINTS: &[Failpoint] = &[
     fallible("record::rename::after"),
     fallible_skippable("folder::sync::before"),
     fallible("folder::sync::after"),
-    // What this node is, and how a cluster begins.
+    // Node identity and cluster bootstrap.
     fallible("identity::create::before"),
     fallible("identity::create::after"),
     fallible("identity::join::before"),
     fallible("identity::join::after"),
     fallible("identity::rename::before"),
     fallible("identity::rename::after"),
-    // How the members of a formed cluster change.
+    // Membership changes and cluster formation.
     plain("membership::learner::after"),
     plain("membership::joint::after"),
     plain("formation::ask::before"),
@@ -89,7 +89,7 @@ pub const POINTS: &[Failpoint] = &[
     fallible("log::truncate::after"),
     fallible("log::purge::before"),
     fallible("log::purge::after"),
-    // Entries and their outcomes.
+    // Proposing and applying entries.
     plain("propose::entry::before"),
     plain("propose::entry::after"),
     fallible("apply::entry::before"),
@@ -115,7 +115,7 @@ pub const POINTS: &[Failpoint] = &[
     fallible("checkpoint::swap::before"),
     fallible("checkpoint::set_aside::after"),
     fallible("checkpoint::swap::after"),
-    // Snapshots: made, received, installed.
+    // Building, receiving and installing snapshots.
     fallible("snapshot::build::before"),
     fallible("snapshot::build::after"),
     fallible("snapshot::create::before"),
@@ -141,7 +141,7 @@ pub const POINTS: &[Failpoint] = &[
     plain("install::tables::before"),
     plain("install::tables::after"),
     fallible("install::snapshot::after"),
-    // What a node finds when it starts, and its orderly end.
+    // Recovery at startup, and graceful shutdown.
     fallible("recovery::lock::after"),
     fallible("recovery::log::after"),
     fallible("recovery::snapshot::after"),
@@ -153,7 +153,7 @@ pub const POINTS: &[Failpoint] = &[
     plain("stop::checkpoint::before"),
     plain("stop::log::before"),
     plain("stop::log::after"),
-    // What peers tell each other.
+    // Peer RPCs.
     plain("peer_append::send::before"),
     plain("peer_append::answer::before"),
     plain("peer_append::answer::after"),
@@ -170,8 +170,8 @@ pub const POINTS: &[Failpoint] = &[
     plain("peer_read_index::answer::before"),
 ];
 
-/// The index of a failpoint in [`POINTS`]. The macro calls this at compile time. A name that is not listed, or is
-/// listed as another kind, does not compile.
+/// Returns the index of a failpoint in [`POINTS`]. The macro calls this at compile time, so a name that is unlisted or
+/// listed with a different kind is a compile error.
 #[must_use]
 pub const fn index_of(name: &str, kind: Kind) -> usize {
     let mut index = 0;

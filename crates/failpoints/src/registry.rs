@@ -1,4 +1,4 @@
-//! What happens at each failpoint of this process, and how often the process passed it.
+//! The configured action and the hit count of each failpoint in this process.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,42 +11,34 @@ use rustix::process::{Signal, getpid, kill_process};
 use crate::action::{Action, Plan};
 use crate::{Kind, POINTS};
 
-/// Arms failpoints from the start of a process: `NAME=ACTION;NAME=ACTION`.
+/// The environment variable that arms failpoints at startup: `NAME=ACTION;NAME=ACTION`.
 pub const ENV_VAR: &str = "LEASEHOLD_FAILPOINTS";
 
-/// Why a failpoint cannot be set.
+/// An error from configuring a failpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum SetError {
-    /// There is no failpoint of that name.
+    /// No failpoint has this name.
     #[error("there is no failpoint {0}")]
     UnknownFailpoint(String),
-    /// The text is no action.
+    /// The action could not be parsed.
     #[error("{0}")]
     InvalidAction(String),
-    /// The action cannot happen at that place.
+    /// The failpoint's kind does not support the action.
     #[error("failpoint {name} cannot do {action}: the code there is of the kind {kind:?}")]
-    UnsupportedAction {
-        /// The failpoint.
-        name: &'static str,
-        /// What was asked for.
-        action: String,
-        /// What the place is.
-        kind: Kind,
-    },
+    UnsupportedAction { name: &'static str, action: String, kind: Kind },
 }
 
-/// A failpoint at a moment.
+/// A point-in-time view of a failpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// Its name.
     pub name: &'static str,
-    /// What happens there, as it is written; `off`.
+    /// The configured action in its text form, or `off`.
     pub action: String,
-    /// How often the process passed it.
+    /// The number of times execution has reached the failpoint.
     pub hits: u64,
-    /// How often the action was taken since it was set.
+    /// The number of times the action has fired since it was set.
     pub fired: u64,
-    /// How many threads wait there.
+    /// The number of threads currently blocked at the failpoint.
     pub paused: u64,
 }
 
@@ -64,7 +56,7 @@ struct PlanState {
     hits_since_set: u64,
     fired: u64,
     paused: u64,
-    /// Counts how often the plan was set. A thread that waits goes on when this has changed.
+    /// Incremented whenever the plan is set. Blocked threads resume when it changes.
     version: u64,
 }
 
@@ -98,7 +90,7 @@ impl FailpointState {
         self.plan_changed.notify_all();
     }
 
-    /// Waits until another plan is set, or for a time.
+    /// Blocks until a new plan is set or `time` elapses.
     fn wait_for_plan_change(&self, version: u64, time: Option<Duration>) {
         let is_unchanged = |armed: &mut PlanState| armed.version == version;
         let mut armed = self.lock();
@@ -132,7 +124,7 @@ fn hit(index: usize) -> HitOutcome {
         armed.fired += 1;
         (plan, armed.version)
     };
-    // These happen often and do no harm. They would only fill the log.
+    // Skips and delays are frequent and harmless, so logging them would only add noise.
     if !matches!(plan.action, Action::Skip | Action::Delay(_)) {
         tracing::warn!(failpoint = POINTS[index].name, action = %plan, "a failpoint fires");
     }
@@ -146,26 +138,26 @@ fn hit(index: usize) -> HitOutcome {
     HitOutcome::Continue
 }
 
-/// Ends the process as kill -9 does: nothing is flushed, nothing unwinds, and no peer is told.
+/// Kills the process with SIGKILL, without flushing, unwinding or notifying peers.
 fn kill_self() -> ! {
-    // A process may always end itself.
+    // A process always has permission to signal itself.
     let _sent = kill_process(getpid(), Signal::KILL);
     std::process::abort()
 }
 
-/// Waits without keeping the other tasks of an async thread from going on.
+/// Runs a blocking wait without stalling the other tasks on this worker thread.
 fn run_blocking(wait: impl FnOnce()) {
     use tokio::runtime::{Handle, RuntimeFlavor};
     let is_multi_threaded = Handle::try_current().is_ok_and(|h| h.runtime_flavor() == RuntimeFlavor::MultiThread);
     if is_multi_threaded { tokio::task::block_in_place(wait) } else { wait() }
 }
 
-/// What `failpoint!(NAME)` comes to.
+/// Implements `failpoint!(NAME)`.
 pub fn hit_fallible(index: usize) -> io::Result<()> {
     hit_fallible_skippable(index).map(drop)
 }
 
-/// What `failpoint!(NAME, step)` comes to: whether the step is to be done.
+/// Implements `failpoint!(NAME, step)`. Returns whether the step should run.
 pub fn hit_fallible_skippable(index: usize) -> io::Result<bool> {
     match hit(index) {
         HitOutcome::Continue => Ok(true),
@@ -174,17 +166,17 @@ pub fn hit_fallible_skippable(index: usize) -> io::Result<bool> {
     }
 }
 
-/// What `failpoint!(NAME, skip)` comes to: whether the step is to be done.
+/// Implements `failpoint!(NAME, skip)`. Returns whether the step should run.
 pub fn hit_skippable(index: usize) -> bool {
     !matches!(hit(index), HitOutcome::Skip)
 }
 
-/// What `failpoint!(NAME, pass)` comes to.
+/// Implements `failpoint!(NAME, pass)`.
 pub fn hit_plain(index: usize) {
     hit(index);
 }
 
-/// Sets what happens at a failpoint from now on. Its hits go on counting; how often it fired counts from 0 again.
+/// Sets the action of a failpoint. Resets its `fired` count but not its `hits` count.
 pub fn set(name: &str, action: &str) -> Result<(), SetError> {
     let index = POINTS
         .iter()
@@ -199,12 +191,12 @@ pub fn set(name: &str, action: &str) -> Result<(), SetError> {
     Ok(())
 }
 
-/// Turns all failpoints off. Threads that wait at one go on.
+/// Disables all failpoints and resumes any blocked threads.
 pub fn clear() {
     STATES.iter().for_each(|state| state.set(None));
 }
 
-/// All failpoints, in the order of [`POINTS`].
+/// Returns the status of all failpoints, in the order of [`POINTS`].
 #[must_use]
 pub fn list() -> Vec<Status> {
     let status = |(state, name): (&FailpointState, &'static str)| {
@@ -220,7 +212,7 @@ pub fn list() -> Vec<Status> {
     STATES.iter().zip(POINTS.iter().map(|point| point.name)).map(status).collect()
 }
 
-/// Sets what [`ENV_VAR`] says, if it is there.
+/// Arms the failpoints listed in [`ENV_VAR`], if it is set.
 pub fn arm_from_environment() -> Result<(), SetError> {
     let Ok(text) = std::env::var(ENV_VAR) else { return Ok(()) };
     for part in text.split(';').filter(|part| !part.is_empty()) {

@@ -1,4 +1,4 @@
-//! What happens at a failpoint of this process.
+//! Tests for failpoint actions.
 #![cfg(feature = "failpoints")]
 #![allow(clippy::unwrap_used)]
 
@@ -7,9 +7,8 @@ use leasehold_failpoints::registry::{self, Status};
 use std::io::ErrorKind;
 use tokio::sync::Mutex;
 
-/// The failpoints of a process are shared by its tests.
+/// Serializes the tests, because failpoints are global to the process.
 static TEST_LOCK: Mutex<()> = Mutex::const_new(());
-/// Looks at a condition, at most.
 const POLLS_MAX: usize = 10_000_000;
 
 fn status(name: &str) -> Status {
@@ -50,7 +49,7 @@ async fn pause_lasts_until_disabled_without_blocking_other_tasks() {
         assert!(polls < POLLS_MAX, "the task does not come to the failpoint");
         tokio::task::yield_now().await;
     }
-    // The one async thread goes on with others.
+    // The only worker thread still runs other tasks.
     tokio::spawn(async {}).await.unwrap();
     assert!(!task.is_finished());
     registry::set("grant::answer::before", "off").unwrap();

@@ -1,5 +1,5 @@
-//! The list of failpoints is what the sources have. A name that is used but not listed does not compile. A name that is
-//! listed is used exactly once.
+//! Checks that `POINTS` matches the source code. The compiler already rejects unlisted names; this test ensures that
+//! each listed name is used exactly once.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ fn collect_source_files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Names and kinds in the sources, and how often each is used.
+/// Returns the number of uses of each failpoint name and kind.
 fn count_uses_in_sources() -> BTreeMap<(String, String), usize> {
     let mut files = Vec::new();
     for name in CRATES {

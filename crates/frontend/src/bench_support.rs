@@ -1,7 +1,7 @@
-//! For the instruction counts of `tests/instructions`: from the bytes of a request to an operation, and from an
-//! outcome to the bytes of an answer.
+//! Entry points for the instruction-count benchmarks in `tests/instructions`: decoding a request into an operation, and
+//! encoding an outcome as a response.
 //!
-//! Only builds with the feature `counted` have it. It is not in the product.
+//! Compiled only with the `counted` feature, which production builds do not enable.
 
 use bytes::Bytes;
 use leasehold_proto::v1;
@@ -10,10 +10,11 @@ use prost::Message as _;
 
 use crate::{convert, validate};
 
-/// Makes an operation from an `AcquireRequest` with a request id, as [`crate::Frontend`] does.
+/// Decodes and validates an `AcquireRequest` that has a request id, as [`crate::Frontend`] does.
 ///
 /// # Panics
-/// If the bytes are no such request, or if it is refused.
+///
+/// Panics if `bytes` is not a valid request with a request id.
 #[must_use]
 pub fn decode_acquire(bytes: Bytes, limits: &Limits) -> Operation {
     let mut message = v1::AcquireRequest::decode(bytes).expect("a message that was just encoded");
@@ -25,10 +26,11 @@ pub fn decode_acquire(bytes: Bytes, limits: &Limits) -> Operation {
     )
 }
 
-/// Encodes the answer to an acquire that was granted or refused.
+/// Encodes the response to an acquire that was granted or denied.
 ///
 /// # Panics
-/// If there is another outcome.
+///
+/// Panics on any other outcome.
 #[must_use]
 pub fn encode_response(outcome: Outcome) -> Vec<u8> {
     match outcome {

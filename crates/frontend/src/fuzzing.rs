@@ -1,6 +1,6 @@
-//! The fuzz targets of this crate (`tests/fuzz`), and seeds made from real data.
+//! This crate's fuzz targets (see `tests/fuzz`), and their seeds, which are built from real data.
 //!
-//! Only tests and builds with `--cfg fuzzing` have it. It is not in the product.
+//! Compiled only for tests and with `--cfg fuzzing`.
 
 use bytes::Bytes;
 use leasehold_proto::v1;
@@ -17,10 +17,10 @@ use crate::http::v1::connect::fuzzing as websocket;
 use crate::redis::fuzzing as redis;
 use crate::{calls, convert, validate};
 
-/// The name of a target, its function, and its seeds. The function returns whether it understood the input.
+/// A fuzz target's name, entry point and seeds. The entry point returns whether the input could be parsed.
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
-/// The targets of this crate.
+/// All fuzz targets of this crate.
 pub const TARGETS: &[Target] = &[
     ("requests", requests, request_seeds),
     ("texts", texts, text_seeds),
@@ -31,8 +31,8 @@ pub const TARGETS: &[Target] = &[
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const MS_PER_ENTRY: u64 = 100;
 
-/// Reads a message of a `Connect` stream. The state machine must not call a command malformed that has passed the
-/// checks, and its answer must fit into a message.
+/// Decodes and applies a `Connect` stream message. The state machine must not reject a validated command as malformed,
+/// and every outcome must be encodable as a response.
 fn requests(data: &[u8]) -> bool {
     let Ok(message) = v1::ConnectRequest::decode(data) else { return false };
     let mut machine = StateMachine::new();
@@ -56,14 +56,15 @@ fn requests(data: &[u8]) -> bool {
                 is_parsed = true;
             }
             Ok(None) => is_parsed = true,
-            // Each error has a text for the caller.
+            // Every error must have a message.
             Err(error) => assert!(!crate::error::status::to_stream_error(&error).message.is_empty()),
         }
     }
     is_parsed
 }
 
-/// Fields that only the tables can check: they must fit the grant of a convert, or the namespace of a session.
+/// Returns the fields that only the state machine can validate, because they must match the grant being converted or
+/// the session's namespace.
 fn state_dependent_fields(operation: &Operation) -> &'static [&'static str] {
     let Operation::Acquire(acquire) = operation else { return &[] };
     match acquire.lease {
@@ -87,7 +88,7 @@ fn apply(machine: &mut StateMachine, operation: Operation) -> Outcome {
     effects.outcomes.remove(0)
 }
 
-/// The command of a call, checked as in its handler. None: it is a read.
+/// Validates a request as its handler does. Returns its command, or `None` for a read.
 fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<Operation>, CallError> {
     let limits = |namespace: &str| machine.limits(namespace).into_owned();
     let command = match request {
@@ -266,7 +267,8 @@ fn request_seeds() -> Vec<Vec<u8>> {
     operations.iter().cloned().map(|one| message(vec![one])).chain([message(operations.clone())]).collect()
 }
 
-/// Reads texts: ids, page tokens, time-outs, names of Dapr and Redis clients. The first byte says which.
+/// Fuzzes the string parsers for ids, page tokens, timeouts, and Dapr and Redis names. The first byte selects the
+/// parser.
 fn texts(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     if kind % 5 == 4 {

@@ -1,11 +1,11 @@
-//! What an operator has ended.
+//! JSON for the results of administrative actions.
 
 use leasehold_proto::v1::LossReason;
 use serde::Serialize;
 
 use crate::reason_name;
 
-/// The answer to a forced release.
+/// The result of a force-release.
 #[derive(Debug, Serialize)]
 pub struct ForceReleaseJson {
     released: bool,
@@ -13,14 +13,14 @@ pub struct ForceReleaseJson {
 }
 
 impl ForceReleaseJson {
-    /// Returns the answer. `reason` says why the lock was no longer held, where that is remembered.
+    /// `reason` is why the lock was no longer held, if known.
     #[must_use]
     pub fn new(released: bool, reason: LossReason) -> Self {
         Self { released, reason: reason_name(reason) }
     }
 }
 
-/// The answer to the close of a session.
+/// The result of closing a session.
 #[derive(Debug, Serialize)]
 pub struct CloseSessionJson {
     closed: bool,
@@ -28,7 +28,7 @@ pub struct CloseSessionJson {
 }
 
 impl CloseSessionJson {
-    /// Returns the answer. `closed` is false if the session was not open.
+    /// `closed` is false if the session was not open.
     #[must_use]
     pub fn new(closed: bool, grants_ended: u32) -> Self {
         Self { closed, grants_ended }

@@ -1,4 +1,4 @@
-//! The cluster and its nodes.
+//! JSON for the status of the cluster and its nodes.
 
 use leasehold_proto::v1::{NodeStatus, StatusResponse};
 use serde::Serialize;
@@ -13,13 +13,13 @@ pub struct StatusJson<'a> {
     level: u32,
     cluster_id: &'a str,
     version: &'a str,
-    /// Why the cluster takes no commands now.
+    /// The reason why the cluster is unavailable, if it is.
     unavailable_reason: Option<&'a str>,
     /// Legacy alias for `unavailable_reason`.
     trouble: Option<&'a str>,
-    /// How many more nodes may fail. Absent if the cluster takes no commands.
+    /// The number of additional node failures that the cluster can tolerate. Absent if the cluster is unavailable.
     failures_tolerated: Option<u32>,
-    /// While the secret is changed: whether all nodes have the same file, so that the next round may begin.
+    /// During a secret rotation, whether all nodes have the same secret file, so that the next round can begin.
     secret_round: Option<SecretRotation>,
     nodes: Vec<NodeJson<'a>>,
 }
@@ -28,34 +28,34 @@ pub struct StatusJson<'a> {
 struct NodeJson<'a> {
     id: u64,
     address: &'a str,
-    /// Where the other nodes connect. Absent if the answering node does not know it.
+    /// The address that other nodes connect to. Absent if unknown to the responding node.
     peer_address: Option<&'a str>,
     role: String,
     applied: u64,
     up: bool,
-    /// Absent if the node does not answer.
+    /// The highest format level that the node supports. Absent if the node is unreachable.
     level_max: Option<u32>,
-    /// The last log index after which its tables were equal to those of the answering node.
+    /// The last log index at which this node's state matched that of the responding node.
     agreed_at: Option<u64>,
-    /// The log index after which the tables differed. Absent if they never did.
+    /// The log index at which the states diverged. Absent if they never did.
     differs_at: Option<u64>,
-    /// The version of its build. Absent if the node does not answer or does not tell it.
+    /// The node's software version. Absent if the node is unreachable or does not report it.
     version: Option<&'a str>,
-    /// Distinguishes builds of one version. Absent if the node is unreachable, or too old to report it.
+    /// Distinguishes builds of the same version. Absent if the node is unreachable, or too old to report it.
     build: Option<&'a str>,
-    /// Its id in Raft. Absent if the answering node is of an older build.
+    /// The node's Raft id. Absent if the responding node is too old to report it.
     member_id: Option<u64>,
-    /// How much of the log it has, in percent, while it joins.
+    /// The percentage of the log that the node has received, while it is joining.
     catching_up: Option<u32>,
-    /// Whether its ports take TLS: `none`, `optional` or `required`. Absent if the node does not answer, or does not
-    /// tell it.
+    /// The TLS mode of the node's ports: `none`, `optional` or `required`. Absent if the node is unreachable or does
+    /// not report it.
     encryption: Option<&'a str>,
-    /// The public names of the secrets that it trusts; it uses the first. `own`: it has a certificate of an own
-    /// authority. Absent if it has no TLS, or does not tell them.
+    /// The public names of the secrets that the node trusts, of which it uses the first. `own` stands for a certificate
+    /// from a custom CA. Absent if the node has no TLS or does not report them.
     secrets: Option<&'a [String]>,
-    /// The round trip to each member that the node can reach.
+    /// The round-trip time to each member that the node can reach.
     round_trips: Vec<RoundTripJson>,
-    /// Its wall clock minus the median of the voters' wall clocks. Absent if it is unknown.
+    /// The node's wall clock minus the median of the voters' wall clocks. Absent if unknown.
     clock_skew_ms: Option<i64>,
     leader_priority: u32,
 }
@@ -109,18 +109,19 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
     }
 }
 
-/// How far a round is in which the nodes get another file with secrets.
+/// The progress of one round of a secret rotation, in which every node gets a new secret file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SecretRotation {
-    /// Some nodes have the old file, or cannot be asked.
+    /// Some nodes still have the old file, or their secrets are unknown.
     Open,
     /// All nodes have the same two secrets.
     Done,
 }
 
 impl SecretRotation {
-    /// Returns `None` if all nodes that are up have one secret, or none: then nobody changes it.
+    /// Returns `None` if no rotation is in progress, that is, all live nodes have the same single secret or report
+    /// none.
     #[must_use]
     pub fn from_nodes(nodes: &[NodeStatus]) -> Option<Self> {
         let up = || nodes.iter().filter(|node| node.up);
@@ -138,7 +139,8 @@ impl SecretRotation {
 mod tests {
     use super::*;
 
-    /// Nodes with these secrets. `-` is down, and `?` is of a build that does not tell them.
+    /// Builds nodes with these secrets. `-` is a node that is down, and `?` is one that is too old to report its
+    /// secrets.
     fn nodes(secrets: &[&str]) -> Vec<NodeStatus> {
         let node = |(id, secrets): (u64, &&str)| {
             let known = secrets.split(' ').filter(|name| !["-", "?"].contains(name)).map(str::to_owned).collect();

@@ -1,11 +1,11 @@
-//! Cycles of waits.
+//! JSON for deadlock cycles.
 
 use leasehold_proto::v1::DeadlockStep;
 use serde::Serialize;
 
 use crate::non_empty;
 
-/// One of those that would wait for each other for ever.
+/// One waiter in a deadlock cycle.
 #[derive(Debug, Serialize)]
 pub struct DeadlockStepJson<'a> {
     session: &'a str,

@@ -1,4 +1,4 @@
-//! What watches tell.
+//! JSON for watch events.
 
 use leasehold_proto::v1::{EventType, Mode, Revision, WatchEvent};
 use serde::Serialize;
@@ -61,19 +61,19 @@ pub struct WatchControlJson {
 }
 
 impl WatchControlJson {
-    /// All events after this revision follow.
+    /// Returns the message that starts a watch. All events after `from` follow.
     #[must_use]
     pub fn started(from: Revision) -> Self {
         Self { r#type: "started", revision: RevisionText(from).to_string(), after: None }
     }
 
-    /// The events between two revisions are not known. All that follow the later one do.
+    /// Returns the message that the events between `after` and `from` are unavailable. All events after `from` follow.
     #[must_use]
     pub fn gap(after: Revision, from: Revision) -> Self {
         Self { r#type: "gap", after: Some(RevisionText(after).to_string()), ..Self::started(from) }
     }
 
-    /// Nothing has happened up to this revision.
+    /// Returns the message that there are no further events up to `revision`.
     #[must_use]
     pub fn progress(revision: Revision) -> Self {
         Self { r#type: "progress", ..Self::started(revision) }

@@ -1,4 +1,4 @@
-//! The history of a lock.
+//! JSON for the history of a lock.
 
 use leasehold_proto::v1::{HistoryEntry, HistoryResponse, Mode};
 use serde::Serialize;

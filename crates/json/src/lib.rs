@@ -1,8 +1,7 @@
-//! Locks, sessions, events and the cluster as JSON. The command line prints it with `-o json`, and nodes answer with it
-//! over HTTP.
+//! JSON representations of locks, sessions, events and the cluster, used by the CLI's `-o json` and by the HTTP API.
 //!
-//! Each type is made from a message of [`leasehold_proto::v1`]. Tokens are text, because many parsers cannot hold a
-//! 64-bit number.
+//! Each type is converted from a message of [`leasehold_proto::v1`]. Fencing tokens are strings, because many JSON
+//! parsers cannot represent 64-bit integers.
 
 mod admin;
 mod cluster;

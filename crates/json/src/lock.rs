@@ -1,11 +1,11 @@
-//! Locks, with who holds them, who waits, and how they were last lost.
+//! JSON for locks, with their holders, waiters and most recent loss.
 
 use leasehold_proto::v1::{Grant, Holder, LockInfo, Loss, Mode, Waiter};
 use serde::Serialize;
 
 use crate::{ValueJson, mode_name, non_empty, reason_name};
 
-/// A holder.
+/// A holder of a lock.
 #[derive(Debug, Serialize)]
 pub struct HolderJson<'a> {
     token: String,
@@ -42,7 +42,7 @@ impl<'a> From<&'a Holder> for HolderJson<'a> {
     }
 }
 
-/// The mode, and for permits how many of how many.
+/// A lock mode, with the permit count and limit for a semaphore.
 #[derive(Debug, Serialize)]
 pub struct ModeJson {
     mode: String,
@@ -53,7 +53,7 @@ pub struct ModeJson {
 }
 
 impl ModeJson {
-    /// Returns a mode. `permits` and `limit` count only for [`Mode::Permits`].
+    /// `permits` and `limit` are ignored unless the mode is [`Mode::Permits`].
     #[must_use]
     pub fn new(mode: Mode, permits: u32, limit: u32) -> Self {
         let (permits, limit) = if mode == Mode::Permits { (Some(permits), Some(limit)) } else { (None, None) };
@@ -71,7 +71,7 @@ pub struct GrantJson<'a> {
 }
 
 impl<'a> GrantJson<'a> {
-    /// Returns a lock that is held under this token.
+    /// Creates the JSON for a lock that is held under `token`.
     #[must_use]
     pub fn new(name: &'a str, mode: ModeJson, token: u64) -> Self {
         Self { name, mode, token: token.to_string() }
@@ -131,7 +131,7 @@ impl<'a> From<&'a Loss> for LossJson<'a> {
     }
 }
 
-/// A lock.
+/// A lock, with its holders and waiters.
 #[derive(Debug, Serialize)]
 pub struct LockJson<'a> {
     namespace: &'a str,

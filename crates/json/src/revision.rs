@@ -1,11 +1,11 @@
-//! Revisions as text.
+//! The text format of revisions.
 
 use std::fmt;
 use std::str::FromStr;
 
 use leasehold_proto::v1::Revision;
 
-/// A revision: `INDEX.ORDINAL`. The index alone means the whole log entry.
+/// A revision, formatted as `INDEX.ORDINAL`. An index alone covers the whole log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RevisionText(pub Revision);
 

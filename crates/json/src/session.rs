@@ -1,4 +1,4 @@
-//! Sessions, with what they hold.
+//! JSON for sessions and their grants.
 
 use leasehold_proto::v1::SessionInfo;
 use serde::Serialize;

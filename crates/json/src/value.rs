@@ -1,8 +1,8 @@
-//! The value that a holder can put on its lock.
+//! JSON for the value that a holder can publish with its grant.
 
 use serde::Serialize;
 
-/// A value: text, or its bytes in hexadecimal.
+/// A value: a string if it is valid UTF-8, and hexadecimal otherwise.
 #[derive(Debug, Serialize)]
 pub struct ValueJson {
     value: Option<String>,

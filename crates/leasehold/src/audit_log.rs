@@ -1,6 +1,7 @@
-//! Where the audit lines of the log go: through a queue to a thread of their own.
+//! Writes audit log lines from a dedicated thread, through a bounded queue.
 //!
-//! An act never waits for whoever reads the log. If nobody does, lines are dropped, and a later line says how many.
+//! An audited operation never blocks on the log's reader. If the queue is full, lines are dropped, and a later line
+//! reports how many.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,21 +11,19 @@ use std::time::Duration;
 
 use leasehold_consensus::AUDIT_TARGET;
 
-/// Lines that wait to be written, at most.
 const QUEUED_LINES_MAX: usize = 1_024;
-/// How long a process that ends waits for its last lines.
+/// How long an exiting process waits for the queued lines to be written.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The queue of the process.
 static QUEUE: OnceLock<AuditLog> = OnceLock::new();
 
 enum Message {
     Line(Vec<u8>),
-    /// Answered once all lines before it are written.
+    /// Acknowledged once all earlier lines have been written.
     Finish(SyncSender<()>),
 }
 
-/// Takes lines without waiting.
+/// A non-blocking writer for audit lines.
 #[derive(Clone)]
 pub(crate) struct AuditLog {
     queue: SyncSender<Message>,
@@ -32,7 +31,7 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditLog {
-    /// The queue to standard error.
+    /// Starts the writer thread for stderr and returns a handle to the process-wide queue.
     pub(crate) fn to_stderr() -> io::Result<Self> {
         let log = Self::start(io::stderr())?;
         Ok(QUEUE.get_or_init(|| log).clone())
@@ -49,20 +48,20 @@ impl AuditLog {
     fn finish(&self) {
         let (done, written) = sync_channel(1);
         if self.queue.try_send(Message::Finish(done)).is_ok() {
-            // Late or not, the process ends.
+            // The process exits even if this times out.
             let _written = written.recv_timeout(FINISH_TIMEOUT);
         }
     }
 }
 
-/// Waits briefly until all lines are written. The process ends afterwards.
+/// Waits up to `FINISH_TIMEOUT` for the queued lines to be written. Call this just before the process exits.
 pub(crate) fn finish() {
     if let Some(log) = QUEUE.get() {
         log.finish();
     }
 }
 
-/// A whole line comes in each call.
+/// Each call to `write` must contain one complete line.
 impl Write for AuditLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Err(TrySendError::Full(_)) = self.queue.try_send(Message::Line(line.to_vec())) {
@@ -80,7 +79,7 @@ fn run_writer(mut out: impl Write, lines: &Receiver<Message>, lost: &AtomicU64) 
     for message in lines {
         match message {
             Message::Line(line) => {
-                // There is nowhere else to tell of a failure.
+                // There is nowhere else to report a write error.
                 let _written = out.write_all(&line);
                 let lost = lost.swap(0, Ordering::Relaxed);
                 if lost > 0 {
@@ -100,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes nothing before the test lets it.
+    /// A writer that blocks until the test unblocks it.
     struct BlockedWriter {
         unblock: Receiver<()>,
         lines: Sender<String>,
@@ -108,7 +107,7 @@ mod tests {
 
     impl Write for BlockedWriter {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-            // The first call waits for the test. Then the sender is gone.
+            // Only the first call blocks: the test unblocks it by dropping the sender.
             let _unblocked = self.unblock.recv();
             self.lines.send(String::from_utf8_lossy(line).into_owned()).unwrap();
             Ok(line.len())

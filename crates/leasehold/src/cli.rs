@@ -1,4 +1,4 @@
-//! The command line: its verbs, and the flags that several verbs on locks take.
+//! The CLI definition: the subcommands, and the flags shared by the lock commands.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(crate) struct Cli {
     pub(crate) verb: CliCommand,
 }
 
-/// The help that the author of CMD needs.
+/// Help text that describes the environment, signals and exit code of the child command.
 const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK (lock names, one per line), \
  LEASEHOLD_TOKEN (the fencing token, if there is only one lock), LEASEHOLD_TOKENS (one \"TOKEN NAME\" line per lock), \
  LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
@@ -261,7 +261,7 @@ impl LockRequestArgs {
         self.ttl.unwrap_or(TTL_DEFAULT)
     }
 
-    /// The locks with these names, all in the same mode.
+    /// Returns a `LockSpec` for each name, all in the mode selected by the flags.
     pub(crate) fn lock_specs(&self, names: &[String]) -> Vec<leasehold_client::LockSpec> {
         use leasehold_client::{LockMode, LockSpec};
         let mode = match (self.shared, self.permits, self.limit) {

@@ -1,9 +1,9 @@
-//! Reads the command line, and the environment variables that stand in for flags.
+//! Parses the command line and the environment variables that correspond to flags.
 //!
-//! clap would take the text of a variable as it is. So this module cleans the text first ([`settings`]) and gives it to
-//! clap as the default of the flag. A flag on the command line wins over a default, as it wins over a variable. An
-//! empty variable counts as not set. A variable with a wrong value is an error only if the verb has its flag; the error
-//! names the variable.
+//! clap would use a variable's value verbatim, so this module cleans the value first ([`settings`]) and passes it to
+//! clap as the flag's default. An explicit flag therefore still overrides the variable. An empty variable counts as
+//! unset. An invalid value is an error only if the subcommand has the corresponding flag, and the error names the
+//! variable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -17,14 +17,14 @@ use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUF
 
 use crate::cli::{Cli, CliCommand};
 
-/// Variables that take any text. No error can tell the user that quotes or blanks around it were removed, so a remark
-/// does.
+/// Variables that accept arbitrary text. Since no value is invalid, a warning is printed if surrounding quotes or
+/// whitespace are stripped.
 const NAME_VARIABLES: [&str; 2] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE"];
-/// Variables that are lists with commas.
+/// Variables that hold comma-separated lists.
 const LIST_VARIABLES: [&str; 4] =
     ["LEASEHOLD_ENDPOINTS", "LEASEHOLD_HTTP_ORIGINS", "LEASEHOLD_PEERS", "LEASEHOLD_TLS_NAMES"];
 
-/// Variables that are paths. A path may have odd characters in it. If it is wrong, opening it fails.
+/// Variables that hold paths. Unusual characters are allowed: a wrong path fails when it is opened.
 const PATH_VARIABLES: [&str; 9] = [
     "LEASEHOLD_CONFIG",
     "LEASEHOLD_CONSOLE_PASSWORD_FILE",
@@ -37,49 +37,50 @@ const PATH_VARIABLES: [&str; 9] = [
     "LEASEHOLD_TOKEN_FILE",
 ];
 
-/// Variables that are passwords. They may have any characters in them, and no error shows them.
+/// Variables that hold passwords. Any character is allowed, and errors never include the value.
 const SECRET_VARIABLES: [&str; 1] = ["LEASEHOLD_CONSOLE_PASSWORD"];
 
-/// Variables that were renamed, with their former names. The former name counts if the new one is not set.
+/// Pairs of current and former variable names. The former name is used if the current one is unset.
 const RENAMED_VARIABLES: [(&str, &str); 1] = [("LEASEHOLD_GRACE_PERIOD", "LEASEHOLD_QUIET")];
 
 const VARIABLE_PREFIX: &str = "LEASEHOLD_";
-/// Variables without a flag: the filter of the log, those that `lock` sets for its command, and the one that names the
-/// program to the scripts in `deploy`.
+/// Variables that have no flag: the log filter, those that `lock` sets for its command, and the binary path used by the
+/// scripts in `deploy`.
 const VARIABLES_WITHOUT_FLAG: [&str; 6] = ["LOG", "LOCK", "LEASE", "TOKEN", "TOKENS", "BIN"];
 
-/// The verb, and remarks for the user on how the command line was read.
+/// The parsed subcommand, and any warnings from parsing.
 #[derive(Debug)]
 pub(crate) struct CommandLine {
     pub(crate) subcommand: CliCommand,
-    /// Remarks on the settings of a node are in its arguments instead.
+    /// Empty for `serve`, whose warnings are stored in its arguments so that the node can log them.
     pub(crate) warnings: Vec<String>,
 }
 
-/// Why no verb is run.
+/// The reason why parsing did not yield a subcommand to run.
 #[derive(Debug)]
 pub(crate) enum CommandLineError {
-    /// An error in the command line, or a help text that was asked for.
+    /// A usage error, or a request for help.
     Clap(clap::Error),
     Variable(Failure),
 }
 
-/// Where each setting of a node comes from: a flag or a variable. Names are those of clap, such as `data_dir`.
+/// Records whether each node setting came from a flag or an environment variable. Keys are clap ids, such as
+/// `data_dir`.
 #[derive(Debug, Default)]
 pub(crate) struct SettingSources {
     flags: BTreeSet<String>,
     variables: BTreeMap<String, (String, OsString)>,
-    /// Remarks that the node logs.
+    /// Warnings for the node to log.
     pub(crate) warnings: Vec<String>,
 }
 
 impl SettingSources {
-    /// The variable that a setting comes from.
+    /// Returns the name of the environment variable that supplied `setting`, if any.
     pub(crate) fn variable_name(&self, setting: &str) -> Option<&str> {
         self.variables.get(&setting.replace('-', "_")).map(|(name, _)| name.as_str())
     }
 
-    /// The text of that variable as it was set, with quotes and blanks.
+    /// Returns the value of the variable that supplied `setting`, before quotes and whitespace were stripped.
     pub(crate) fn raw_value(&self, setting: &str) -> Option<&OsStr> {
         self.variables.get(&setting.replace('-', "_")).map(|(_, raw)| raw.as_os_str())
     }
@@ -89,13 +90,13 @@ impl SettingSources {
     }
 }
 
-/// A variable that is set and that stands in for a flag of some verb.
+/// An environment variable that is set and corresponds to a flag of some subcommand.
 #[derive(Debug)]
 struct EnvVariable {
     name: String,
     flag: String,
     raw: OsString,
-    /// The value for the flag, if there is one. The error says why the variable cannot be used.
+    /// The value for the flag, `None` if the variable is empty, or the reason why it is invalid.
     value: Result<Option<CleanedValue>, String>,
 }
 
@@ -105,7 +106,7 @@ struct CleanedValue {
     removed: Option<RemovedChars>,
 }
 
-/// Reads the command line and the environment of this process.
+/// Parses the arguments and the environment of this process.
 pub(crate) fn parse() -> Result<CommandLine, CommandLineError> {
     let mut line = parse_from(std::env::args_os().collect(), &|name| std::env::var_os(name))?;
     let variable_names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
@@ -117,7 +118,7 @@ pub(crate) fn parse() -> Result<CommandLine, CommandLineError> {
     Ok(line)
 }
 
-/// A remark on a variable that is not read, but has nearly the name of one that is.
+/// Returns a warning if `name` is unknown but closely resembles a known variable.
 fn misspelled_variable_warning(name: &str) -> Option<String> {
     let upper = name.to_uppercase().replace('-', "_");
     if !upper.starts_with(VARIABLE_PREFIX) || upper.ends_with(VERBATIM_SUFFIX) {
@@ -140,8 +141,9 @@ fn collect_variables(command: &Command, known: &mut BTreeSet<String>) {
     command.get_subcommands().for_each(|subcommand| collect_variables(subcommand, known));
 }
 
-/// Removes empty `--namespace` flags. They come from scripts with an unset variable, and mean the environment's
-/// namespace or the default. Only `limits` and `access` refuse them, because they change something for a namespace.
+/// Removes empty `--namespace` flags, which scripts produce from an unset variable, so that the namespace falls back to
+/// the environment or the default. They are kept for `limits` and `access`, which reject them because they change a
+/// namespace's settings.
 fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
     if line.get(1).is_some_and(|subcommand| subcommand == "limits" || subcommand == "access") {
         return line;
@@ -174,7 +176,8 @@ fn parse_from(line: Vec<OsString>, lookup: &dyn Fn(&str) -> Option<OsString>) ->
     let mut matches = match command.try_get_matches_from_mut(&line) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() => return Err(CommandLineError::Clap(error)),
-        // Help shows the variables as they are set, not as defaults.
+        // Parse again with the unmodified command, so that the help shows variables as variables rather than as
+        // defaults.
         Err(help) => {
             return Err(CommandLineError::Clap(Cli::command().try_get_matches_from(line).err().unwrap_or(help)));
         }
@@ -190,7 +193,7 @@ fn parse_from(line: Vec<OsString>, lookup: &dyn Fn(&str) -> Option<OsString>) ->
     Ok(CommandLine { subcommand, warnings })
 }
 
-/// Gives every flag the value of its variable as a default, and collects the variables that are set.
+/// Sets each flag's default to the value of its environment variable, and collects the variables that are set.
 fn apply_env_defaults(
     command: Command,
     lookup: &dyn Fn(&str) -> Option<OsString>,
@@ -210,7 +213,7 @@ fn apply_env_defaults(
         let text = value.as_ref().ok().and_then(Option::as_ref).map(|value| value.text.clone());
         variables.push(EnvVariable { name, flag: id, raw, value });
         match text {
-            // clap keeps defaults for as long as the program runs.
+            // clap requires defaults to be `'static`.
             Some(text) => flag.default_value(&*Box::leak(text.into_boxed_os_str())),
             None => flag,
         }
@@ -247,7 +250,7 @@ fn parse_variable(
     if let Some(value) = &cleaned {
         let mut argument = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
         argument.push(&value.text);
-        // clap does not check defaults, so the flag alone parses the value first.
+        // clap does not validate defaults, so first parse the value with a command that has only this flag.
         let flag_parser = Command::new("flag").no_binary_name(true).arg(flag.clone().requires(Resettable::<Id>::Reset));
         flag_parser.try_get_matches_from([argument]).map_err(|error| {
             let message = error.to_string();
@@ -258,7 +261,7 @@ fn parse_variable(
     Ok(cleaned)
 }
 
-/// Finds the flags and variables that the verb takes its arguments from.
+/// Determines which flags and variables supplied the subcommand's arguments, and collects warnings about their values.
 fn collect_setting_sources(
     command: &Command,
     matches: &ArgMatches,
@@ -287,7 +290,7 @@ fn collect_setting_sources(
             Ok(None) => continue,
             Ok(Some(value)) => warnings.extend(variable_warning(&variable.name, value)),
         }
-        // The arguments may be logged.
+        // Omit secrets, because the arguments may be logged.
         let raw =
             if SECRET_VARIABLES.contains(&variable.name.as_str()) { OsString::new() } else { variable.raw.clone() };
         sources.variables.insert(flag.to_owned(), (variable.name.clone(), raw));
@@ -330,8 +333,8 @@ fn variable_warning(variable: &str, value: &CleanedValue) -> Option<String> {
     }
 }
 
-/// A remark on quotes or blanks in a lock's name. Another host may have read the same line through a shell, which
-/// removes them, and then uses another lock.
+/// Returns a warning if a lock name has surrounding quotes or whitespace, or contains a deceptive character. Another
+/// host may pass the same text through a shell, which strips the quotes and whitespace, and so use a different lock.
 fn lock_name_warning(name: &str) -> Option<String> {
     let surrounding = match settings::trim_whitespace(name) {
         inside if settings::is_quoted(inside) => "quotes",
@@ -349,7 +352,8 @@ fn lock_name_warning(name: &str) -> Option<String> {
     Some(format!("the {surrounding} around {name:?} are part of the lock name: remove them if that is not intended"))
 }
 
-/// A remark on quotes in a name. They may be meant, because a shell or the config file has removed its own.
+/// Returns a warning if a name has surrounding quotes or whitespace, or contains a deceptive character. Quotes are kept
+/// because they may be intentional: the shell or the TOML parser has already removed its own.
 pub(crate) fn name_warning(setting: &str, raw: &str) -> Option<String> {
     let name = settings::trim_whitespace(raw);
     if settings::is_quoted(name) {

@@ -1,15 +1,14 @@
-//! Flags, and the variables that stand in for them.
+//! Tests for parsing flags and their environment variables.
 
 use leasehold_cli::args::ClientArgs;
 
 use super::*;
 
-/// Reads this line with these variables.
 pub(crate) fn parse_with_env(line: &str, variables: &[(&str, &str)]) -> Result<CommandLine, String> {
     let line = std::iter::once("leasehold").chain(line.split(' ')).map(Into::into).collect();
     let lookup = |name: &str| {
         let found = variables.iter().find(|(variable, _)| name == *variable);
-        // The variables of the test process itself do not count.
+        // Isolate the test from the real environment.
         Some(found.map_or("", |(_, text)| *text).into())
     };
     parse_from(line, &lookup).map_err(|rejection| match rejection {
@@ -18,7 +17,7 @@ pub(crate) fn parse_with_env(line: &str, variables: &[(&str, &str)]) -> Result<C
     })
 }
 
-/// The arguments of `ls`, and the remarks.
+/// Parses an `ls` command line and returns its client arguments and the warnings.
 fn parse_ls(line: &str, variables: &[(&str, &str)]) -> (ClientArgs, Vec<String>) {
     let CommandLine { subcommand, warnings } = parse_with_env(line, variables).unwrap();
     let CliCommand::Ls(args) = subcommand else { panic!("ls") };

@@ -1,5 +1,4 @@
-//! The settings of `serve`. A flag wins over a variable, a variable over the config file, and the file over the
-//! default.
+//! The settings of `serve`. The order of precedence is flag, environment variable, config file, default.
 
 mod addresses;
 mod console;
@@ -41,34 +40,33 @@ use self::node_id::NodeIdSetting;
 use crate::command_line::SettingSources;
 use crate::logging::LogFormat;
 
-/// Where clients connect by default. Without settings a node serves everybody, so other machines cannot reach this.
+/// The default client address. It is on loopback because an unconfigured node does not authenticate clients.
 pub(crate) const LISTEN_DEFAULT: &str = ENDPOINT_DEFAULT;
-/// Where peers connect by default.
 pub(crate) const PEER_LISTEN_DEFAULT: &str = "127.0.0.1:7401";
-/// Where HTTP is served by default.
 pub(crate) const HTTP_LISTEN_DEFAULT: &str = "127.0.0.1:7402";
-/// Where `dev` serves the Redis protocol. `serve` only does so if it is told to.
+/// The Redis address of `dev`. `serve` has no default: its Redis listener is off unless configured.
 pub(crate) const REDIS_LISTEN_DEV_DEFAULT: &str = "127.0.0.1:7403";
 
 /// The settings of a node and its frontend.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// `client_address` is empty if it was not set. Then the bound listener decides.
+    /// If no address to advertise is configured, `client_address` is empty and is later derived from the bound
+    /// listener.
     pub(crate) node: NodeOptions,
     pub(crate) frontend: FrontendOptions,
     pub(crate) listen: String,
     pub(crate) peer_listen: String,
     pub(crate) http_listen: String,
-    /// None: the Redis protocol is not served.
+    /// `None` disables the Redis listener.
     pub(crate) redis_listen: Option<String>,
     pub(crate) log_format: LogFormat,
-    /// What the operator should know about how the settings were read.
+    /// Warnings for the operator about how the settings were interpreted.
     pub(crate) warnings: Vec<String>,
 }
 
 impl Settings {
-    /// Merges flags, environment (clap has put it into `args`), file and defaults, and checks the result. An error says
-    /// where its setting was made.
+    /// Merges flags, environment variables (already in `args`), the config file and defaults, and validates the result.
+    /// An error names the source of the invalid setting.
     pub(crate) fn load(mut args: ServeArgs) -> Result<Self, ConfigError> {
         let path = args.config.clone();
         let text = path.as_deref().map(read_file).transpose()?.unwrap_or_default();
@@ -93,8 +91,8 @@ impl Settings {
         })
     }
 
-    /// The settings of `dev`: a single node on these addresses. From a config file it takes how clients are served, not
-    /// where.
+    /// Builds the settings for `dev`: a single node on the given addresses. The addresses and TLS settings in the
+    /// config file are ignored.
     pub(crate) fn for_dev(
         path: Option<&Path>,
         data_dir: &Path,
@@ -107,7 +105,7 @@ impl Settings {
         let [client, peer, http, redis] = listen.map(|address| Some(address.to_string()));
         (file.advertise, file.redis.advertise) = (None, None);
         file.level_max = None;
-        // It listens on loopback only.
+        // `dev` listens only on loopback, so it needs no TLS.
         (file.secret_file, file.tls_cert, file.tls_key, file.plaintext) = (None, None, None, None);
         let args = ServeArgs {
             node_id: Some(NodeIdSetting::Number(1)),
@@ -124,7 +122,7 @@ impl Settings {
         Self::merge_with_sources(args, file, &SettingSources::default())
     }
 
-    /// The settings in one line.
+    /// Returns the one-line summary that `serve --check` prints.
     pub(crate) fn summary(&self) -> String {
         let Self { node, listen, redis_listen, .. } = self;
         let redis = redis_listen.as_ref().map_or(String::new(), |address| format!(", Redis clients on {address}"));
@@ -138,7 +136,7 @@ impl Settings {
         )
     }
 
-    /// The same as `load`, for the text of a config file.
+    /// Like `load`, but takes the contents of the config file.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn from_text(args: ServeArgs, text: &str) -> Result<Self, ConfigError> {
         Self::merge(args, parse_file(text, "config file")?)
@@ -181,7 +179,7 @@ impl Settings {
         let node = NodeOptions {
             node_id,
             data_dir,
-            // Peers connect to the address in the list. The node may listen on another one, such as 0.0.0.0.
+            // Peers connect to the address in `peers`. The listen address may differ, for example 0.0.0.0.
             peer_address: peers.get(&node_id).cloned().unwrap_or_default(),
             client_address: advertise.unwrap_or_default(),
             peers,
@@ -224,7 +222,7 @@ impl Settings {
     }
 }
 
-/// How this node founds its cluster anew, if it is told to.
+/// Returns the restore options, or `None` if no restore is requested.
 fn restore_options(
     restore: Option<&Path>,
     grace_period: Option<Duration>,
@@ -238,7 +236,7 @@ fn restore_options(
     let backup = match restore.map(|path| (path, read(path))) {
         None => None,
         Some((_, Ok(backup))) => Some(backup),
-        // A service starts its node with the same command line each time, and the file may be gone by then.
+        // A service restarts the node with the same command line, and the backup file may have been deleted by then.
         Some((path, Err(problem))) if belongs_to_cluster(data_dir) => {
             let consequence = "The data directory already belongs to a cluster, so nothing is restored";
             warnings.push(format!("restore: {}: {problem}. {consequence}", display_path(path)));

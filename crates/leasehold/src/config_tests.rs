@@ -1,4 +1,4 @@
-//! Settings from flags, environment, file and defaults.
+//! Tests for merging settings from flags, environment variables, the config file and defaults.
 
 use std::collections::BTreeMap;
 
@@ -98,7 +98,7 @@ fn invalid_value_error_names_field() {
     assert!(message.starts_with("tuning.heartbeat:"), "{message}");
 }
 
-/// Each node would wait for the others for ever.
+/// Otherwise the nodes would wait for each other forever.
 #[test]
 fn non_loopback_peer_address_requires_peer_listen() {
     let line = |own_host: &str| format!("--node-id 1 --data-dir /d --peers 1={own_host}:7401,2=10.0.0.2:7401");
@@ -109,7 +109,7 @@ fn non_loopback_peer_address_requires_peer_listen() {
     for own_host in ["10.0.0.1", "one.example"] {
         let message = merged(&line(own_host)).unwrap_err().to_string();
         assert!(message.starts_with("peer-listen: required") && message.contains(own_host), "{message}");
-        // The address may be the end of a tunnel.
+        // An explicit loopback address is allowed, because it may be the end of a tunnel.
         assert!(merged(&(line(own_host) + " --peer-listen 127.0.0.1:9")).is_ok());
     }
     for own_host in ["127.0.0.1", "localhost", "[::1]"] {
@@ -229,7 +229,7 @@ fn example_config_file_is_valid() {
     assert_eq!((settings.redis_listen, settings.frontend.redis), (None, RedisOptions::default()));
 }
 
-/// Loads a config file with these bytes.
+/// Writes `bytes` to a temporary config file and loads it.
 fn load_config(bytes: &[u8]) -> Result<Settings, String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.toml");
@@ -373,7 +373,7 @@ fn password_file_yields_literal_and_cleaned_password() {
     for written in ["sesame", "sesame\n", "sesame\r\n", "sesame\n\n"] {
         assert_eq!(passwords(written), ["sesame"], "{written:?}");
     }
-    // Clients that read the same file send the text as it is written.
+    // Clients that read the same file may send its contents verbatim.
     for written in ["sesame ", "\u{feff}sesame", "\"sesame\"", "\tsesame"] {
         assert_eq!(passwords(written), [written, "sesame"]);
     }

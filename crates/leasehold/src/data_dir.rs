@@ -7,12 +7,12 @@ use std::path::Path;
 
 const OWNER_ONLY_MODE: u32 = 0o700;
 
-/// Creates the directory if needed, and restricts a new or empty one to its owner. One that has data keeps the mode
-/// that its operator gave it.
+/// Creates the directory if needed, and restricts a new or empty one to its owner. A non-empty directory keeps the mode
+/// that the operator set.
 pub(crate) fn create(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     if fs::read_dir(path)?.next().is_none() {
-        // This fails on a mounted volume that belongs to another user, which the node can use all the same.
+        // This fails on a mounted volume owned by another user, but the node can still use the volume.
         let _best_effort = fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY_MODE));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `leasehold dev`: runs one node with temporary data, to try things out.
+//! `leasehold dev`: runs a single node with temporary data, for experimenting.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -21,9 +21,9 @@ use crate::config::{
 use crate::logging::{self, LogFormat};
 use crate::serve::{Listeners, RunningNode, bind};
 
-/// The filter of the log if `LEASEHOLD_LOG` is not set.
+/// The log filter used if `LEASEHOLD_LOG` is not set.
 const LOG_FILTER_DEFAULT: &str = "warn";
-/// How long a single node may take to become leader.
+/// How long to wait for the node to elect itself leader.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -46,7 +46,7 @@ pub(crate) struct DevArgs {
     log_format: Option<LogFormat>,
 }
 
-/// Runs the node until SIGINT or SIGTERM. Its data is removed when it ends.
+/// Runs the node until SIGINT or SIGTERM, then deletes its data.
 pub(crate) async fn run(args: DevArgs) -> ExitCode {
     report(dev(args).await)
 }
@@ -63,7 +63,7 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     let http = bind_with_fallback("http-listen", HTTP_LISTEN_DEFAULT, args.port.map(|port| port + 2)).await?;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|error| Failure::internal(error.to_string()));
     let addresses = [address(&client)?, address(&peer)?, address(&http)?, address(&redis)?];
-    // Otherwise the password comes from the variable.
+    // clap merges the flag with its variable, but only the flag exposes the password in `ps`.
     let has_password_flag = std::env::args_os().any(|word| word.to_string_lossy().starts_with("--console-password"));
     let settings = Settings::for_dev(args.config.as_deref(), temp_dir.path(), addresses, args.console_password);
     let mut settings = settings.map_err(|error| Failure::usage(error.to_string()))?;
@@ -94,11 +94,11 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
             Err(_) => "is not ready yet (set LEASEHOLD_LOG=info to see why)",
         };
         let text = banner(state, args.port.is_some(), [client, http, redis_address], &password);
-        // The reader of stdout may have gone. The node still runs.
+        // Keep running even if stdout is closed.
         let _written = std::io::stdout().write_all(text.as_bytes());
         std::future::pending::<()>().await;
     };
-    // The data folder must exist until the node has stopped.
+    // The data directory must exist until the node has stopped.
     let result = tokio::select! {
         result = running.run_until_stopped() => result,
         () = print_banner => Ok(Exit::Ok),
@@ -107,7 +107,7 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     result
 }
 
-/// Binds the port that was asked for. Without one it binds the usual port, or any free port if that is taken.
+/// Binds the requested port. If none was requested, binds the default address, falling back to any free port.
 async fn bind_with_fallback(
     field: &str,
     default_address: &str,

@@ -1,14 +1,14 @@
-//! Keeps names that clients chose from controlling the terminal of whoever reads the log, or from disguising a line.
+//! Escapes log output, so that client-supplied names cannot control the reader's terminal or disguise a log line.
 
 use std::io::{self, Write};
 
 use leasehold_platform::settings::find_confusable_char;
 
-/// Writes invisible characters and those that control terminals as `\uXXXX`. A JSON line parses to the same value
-/// afterwards. The formatter has already escaped the control characters below U+0020.
+/// A writer that escapes invisible characters and terminal control characters as `\uXXXX`. An escaped JSON line still
+/// parses to the same value. The formatter has already escaped the control characters below U+0020.
 pub(crate) struct EscapingWriter<W>(pub(crate) W);
 
-/// A whole line comes in each call.
+/// Each call to `write` must contain one complete line.
 impl<W: Write> Write for EscapingWriter<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut escaped = Vec::with_capacity(line.len());

@@ -1,6 +1,6 @@
-//! The fuzz targets of the program (`tests/fuzz`), and their seeds.
+//! Fuzz targets for the binary (see `tests/fuzz`), and their seeds.
 //!
-//! This module exists only in tests and in builds with `--cfg fuzzing`.
+//! This module is compiled only for tests and with `--cfg fuzzing`.
 
 use clap::Parser;
 
@@ -8,20 +8,21 @@ use crate::cli::Cli;
 use crate::config::{ServeArgs, Settings};
 use crate::reaper::control::{Instruction, Report};
 
-/// A name, a function that runs an input and says whether it was understood, and seeds.
+/// A fuzz target: its name, a function that runs an input and returns whether it parsed, and a function that returns
+/// the seeds.
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
-/// The targets of the program.
+/// The fuzz targets of this crate.
 pub const TARGETS: &[Target] = &[
     ("config", config, config_seeds),
     ("arguments", arguments, arguments_seeds),
     ("reaper_lines", reaper_lines, reaper_lines_seeds),
 ];
 
-/// A config file. Every error has a text.
+/// Parses a config file, and checks that it yields either valid settings or a non-empty error message.
 fn config(data: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(data) else { return false };
-    // The input must not name other files.
+    // Do not let the input make the parser read other files.
     if text.contains("file") {
         return false;
     }
@@ -74,7 +75,7 @@ listen = "127.0.0.1:7403"
     vec![minimal.into(), [minimal, optional].concat().into()]
 }
 
-/// A command line with one argument a line. No verb is run.
+/// Parses a command line given as one argument per line, without running the subcommand.
 fn arguments(data: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(data) else { return false };
     let line = std::iter::once("leasehold").chain(text.split('\n'));
@@ -103,7 +104,7 @@ fn arguments_seeds() -> Vec<Vec<u8>> {
     lines.into_iter().map(|line| line.replace(' ', "\n").into()).collect()
 }
 
-/// Messages between `lock` and its reaper: writing and reading one gives the same message.
+/// Checks that the messages between `lock` and its reaper survive a round trip through formatting and parsing.
 fn reaper_lines(data: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(data) else { return false };
     let mut parsed = false;

@@ -1,4 +1,4 @@
-//! The one binary of Leasehold: server, client verbs, and a demonstration.
+//! The Leasehold binary: the server, the client commands and the demo.
 
 use std::num::NonZero;
 use std::os::unix::net::UnixStream;
@@ -29,7 +29,7 @@ mod systemd;
 use cli::CliCommand;
 use command_line::{CommandLine, CommandLineError};
 
-/// Reads the command line and runs its verb.
+/// Parses the command line and runs the subcommand.
 #[must_use]
 pub fn main() -> ExitCode {
     leasehold_consensus::build_id::set(env!("SOURCE_HASH"));
@@ -37,8 +37,7 @@ pub fn main() -> ExitCode {
         Ok(line) => line,
         Err(CommandLineError::Variable(failure)) => return exit::report(Err(failure)),
         Err(CommandLineError::Clap(error)) => {
-            // clap also returns help and version as errors. If stderr or stdout cannot be written, there is no other
-            // place to report it.
+            // clap also returns the help and the version as errors. A failure to print cannot be reported anywhere.
             let _ = error.print();
             return if error.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
         }
@@ -51,24 +50,23 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The least number of threads that run tasks. With failpoints it is two, because a failpoint that pauses a task holds
-/// its thread.
+/// The minimum number of worker threads. Failpoints need two, because a failpoint that pauses a task blocks its thread.
 const WORKERS_MIN: usize = if cfg!(feature = "failpoints") { 2 } else { 1 };
 
-/// A variable of tokio. It is read here because tokio panics if its value is not a number.
+/// tokio's own variable. It is parsed here because tokio panics if the value is not a number.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 
-/// Starts one thread for tasks per two cores.
+/// Builds a runtime with one worker thread per two cores.
 ///
-/// An entry of the log takes some dozens of tasks that wake each other. Waking a task on another thread costs more than
-/// running it. The log and the checkpoint are written by threads of their own. This was measured on two cores only.
+/// Each log entry involves a few dozen tasks that wake each other, and waking a task on another thread costs more than
+/// running it. The log and the checkpoint have their own writer threads. This was measured only on two cores.
 fn build_runtime() -> Result<Runtime, Failure> {
     let workers = match settings::read_env_var(WORKERS_VARIABLE) {
         Ok(None) => {
             let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
             (cores / 2).max(WORKERS_MIN)
         }
-        // An operator who sets this variable has measured something.
+        // An explicit value overrides the heuristic.
         Ok(Some(variable)) => variable.text.parse::<NonZero<usize>>().map(NonZero::get).map_err(|_| {
             Failure::usage(format!(
                 "{WORKERS_VARIABLE}: {:?} is not a valid thread count: use 1 or more, or unset it",
@@ -77,7 +75,7 @@ fn build_runtime() -> Result<Runtime, Failure> {
         })?,
         Err(flaw) => return Err(Failure::usage(format!("{WORKERS_VARIABLE}: {flaw}"))),
     };
-    // tokio panics if it cannot make such a pair.
+    // tokio panics if it cannot create a socket pair, so check that first.
     let socket_error = |error| Failure::internal(format!("cannot create a socket pair: {error}"));
     drop(UnixStream::pair().map_err(socket_error)?);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
@@ -85,7 +83,7 @@ fn build_runtime() -> Result<Runtime, Failure> {
 }
 
 fn run(subcommand: CliCommand) -> ExitCode {
-    // `#[tokio::main]` would panic if the process may open no more files or start no more threads.
+    // `#[tokio::main]` would panic if the process is out of file descriptors or threads.
     match build_runtime() {
         Ok(runtime) => {
             let is_server = matches!(subcommand, CliCommand::Serve(_) | CliCommand::Dev(_));
@@ -93,8 +91,7 @@ fn run(subcommand: CliCommand) -> ExitCode {
             if is_server {
                 audit_log::finish();
             } else {
-                // The process may still look up the name of an endpoint that it did not need. That can take long, so it
-                // does not wait for it.
+                // A DNS lookup for an unused endpoint may still be running. It can be slow, so do not wait for it.
                 runtime.shutdown_background();
             }
             exit

@@ -1,6 +1,7 @@
-//! The log of server processes. It goes to stderr, and `LEASEHOLD_LOG` filters it.
+//! Logging for server processes. Logs go to stderr and are filtered by `LEASEHOLD_LOG`.
 //!
-//! Audit lines are JSON in each format, so that programs can read them. They go through [`AuditLog`].
+//! Audit lines are always JSON, regardless of the log format, so that programs can parse them. They are written through
+//! [`AuditLog`].
 
 use std::fmt;
 use std::io::{self, IsTerminal};
@@ -21,7 +22,7 @@ use crate::audit_log::AuditLog;
 use crate::escaping_writer::EscapingWriter;
 use crate::shutdown_noise;
 
-/// The variable that filters logs, for example `debug,openraft=warn`.
+/// The variable that holds the log filter, for example `debug,openraft=warn`.
 const FILTER_VARIABLE: &str = "LEASEHOLD_LOG";
 
 /// The format of log lines.
@@ -35,7 +36,7 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// Starts the log. `default` is the filter if the variable is not set. The error is a text for the user.
+/// Initializes logging. `default` is the filter used if `LEASEHOLD_LOG` is not set. The error is a user-facing message.
 pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
     let variable = settings::read_env_var(FILTER_VARIABLE).map_err(|flaw| format!("{FILTER_VARIABLE}: {flaw}"))?;
     let filter = match variable {
@@ -45,7 +46,7 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
     let color = io::stderr().is_terminal();
     let output = LogOutput(AuditLog::to_stderr().map_err(|error| format!("cannot initialize logging: {error}"))?);
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output).with_ansi(color);
-    // Otherwise the library reports a failed write to stderr by writing to stderr, which panics.
+    // Otherwise tracing-subscriber reports a failed write to stderr by writing to stderr, which panics.
     let builder = builder.log_internal_errors(false);
     let started = match format {
         LogFormat::Text => builder.event_format(EventFormatter::new(Format::default())).finish().try_init(),
@@ -56,7 +57,7 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
     started.map_err(|error| format!("cannot initialize logging: {error}"))
 }
 
-/// Writes audit lines as JSON, and others as `F` does.
+/// Formats audit events as JSON and all other events with `F`.
 struct EventFormatter<F> {
     default_format: F,
     audit_format: Format<Json>,
@@ -77,7 +78,7 @@ where
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         match event.metadata().target() {
-            // Nothing written is no line.
+            // Writing nothing suppresses the event.
             _ if shutdown_noise::should_suppress(event) => Ok(()),
             AUDIT_TARGET => self.audit_format.format_event(context, writer, event),
             _ => self.default_format.format_event(context, writer, event),
@@ -85,7 +86,7 @@ where
     }
 }
 
-/// Standard error, to which audit lines take their own way.
+/// Routes audit lines through the `AuditLog` queue, and all other lines directly to stderr.
 struct LogOutput(AuditLog);
 
 impl<'a> MakeWriter<'a> for LogOutput {
@@ -100,7 +101,7 @@ impl<'a> MakeWriter<'a> for LogOutput {
     }
 }
 
-/// Names of levels in other programs.
+/// Level names used by other programs, and their `tracing` equivalents.
 const LEVEL_ALIASES: [(&str, &str); 9] = [
     ("warning", "warn"),
     ("err", "error"),
@@ -112,7 +113,7 @@ const LEVEL_ALIASES: [(&str, &str); 9] = [
     ("all", "trace"),
     ("none", "off"),
 ];
-/// A word that is not a level must begin with one of these, the names of crates and the target of audit lines.
+/// Crate names and the audit target. A bare word in the filter that is not a level must start with one of these.
 const KNOWN_TARGETS: [&str; 15] = [
     "leasehold",
     AUDIT_TARGET,
@@ -131,13 +132,14 @@ const KNOWN_TARGETS: [&str; 15] = [
     "redis",
 ];
 
-/// Module names contain none of these characters, except the two colons between their parts.
+/// Returns whether a directive contains a semicolon, whitespace or a single colon, none of which can occur in a module
+/// path.
 fn has_invalid_separator(part: &str) -> bool {
     part.contains(|c: char| c == ';' || c.is_whitespace()) || part.replace("::", "").contains(':')
 }
 
-/// A word that is not a level names a module, and then all other modules are silent. So the word must name an existing
-/// crate.
+/// Parses a log filter. `EnvFilter` treats a word that is not a level as a module name and silences all other modules,
+/// so such a word must name a known crate unless the filter also sets a default level.
 fn parse_filter(text: &str) -> Result<EnvFilter, String> {
     let mut parts: Vec<String> = text.split(',').map(|part| part.trim().to_owned()).collect();
     for part in &mut parts {

@@ -1,9 +1,9 @@
-//! The binary. All its code is in the library of this crate, where tests and fuzz targets can call it.
+//! The entry point. All other code is in this crate's library, where tests and fuzz targets can call it.
 
 use std::process::ExitCode;
 
-/// In a node, one thread frees many small objects that another thread allocated. The allocator of the C library needs a
-/// fifth of a node's time for that.
+/// In a node, one thread frees many small objects that another thread allocated. With the C library's allocator, that
+/// takes a fifth of the node's CPU time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -28,26 +28,27 @@ use crate::{logging, shutdown_noise};
 
 pub(crate) use crate::config::ServeArgs;
 
-/// The filter of the log if `LEASEHOLD_LOG` is not set.
+/// The log filter used if `LEASEHOLD_LOG` is not set.
 const LOG_FILTER_DEFAULT: &str = "info,openraft=error";
-/// Each client takes an open file. A node that may open fewer than this warns at its start.
+/// Each client connection needs a file descriptor, so a node with a lower limit logs a warning at startup.
 const OPEN_FILES_RECOMMENDED_MIN: u64 = 4_096;
-/// How long a node may take to stop. After that the process ends without it.
+/// How long to wait for the node to stop before exiting anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the process may live after its node was told to stop. A disk that hangs keeps threads alive, and the
-/// runtime with them.
+/// How long after the start of shutdown the process is forced to exit. A hung disk blocks threads, which keeps the
+/// runtime from shutting down.
 const FORCED_EXIT_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(2));
-/// The same, counted from the signal. Before a node stops it finishes calls, and it may still be starting.
+/// Like `FORCED_EXIT_TIMEOUT`, but measured from the signal. It is longer because the node first finishes in-flight
+/// requests, and may still be starting.
 const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturating_add(Duration::from_secs(4));
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it receives a shutdown signal or fails.
 ///
 /// | exit code | when |
 /// | --- | --- |
-/// | 0 | SIGTERM, SIGINT or SIGQUIT told it to stop |
-/// | 64 | a setting is wrong, or an address or folder cannot be used |
-/// | 65 | the cluster knows this node id by another folder, or has a higher format level than this node supports |
-/// | 70 | the node failed, took more than 16 s to stop, or this machine does not have the address yet |
+/// | 0 | the node was stopped by SIGTERM, SIGINT or SIGQUIT |
+/// | 64 | a setting is invalid, or an address or directory cannot be used |
+/// | 65 | the cluster has another data directory on record for this node id, or its format level is unsupported |
+/// | 70 | the node failed, took more than 16 s to stop, or the listen address is not available yet |
 pub(crate) async fn run(args: ServeArgs) -> ExitCode {
     report(serve(args).await)
 }
@@ -55,7 +56,7 @@ pub(crate) async fn run(args: ServeArgs) -> ExitCode {
 async fn serve(args: ServeArgs) -> Result<Exit, Failure> {
     let is_check = args.check;
     if args.end_with_parent {
-        // If the kernel refuses this, the node goes on without it.
+        // The node can run without a parent-death signal, so ignore a failure.
         let _best_effort = set_parent_process_death_signal(Some(Signal::TERM));
     }
     let settings = Settings::load(args).map_err(|error| Failure::usage(error.to_string()))?;
@@ -98,7 +99,7 @@ async fn serve(args: ServeArgs) -> Result<Exit, Failure> {
     running.run_until_stopped().await
 }
 
-/// Listeners that are bound.
+/// The bound listeners of a node.
 pub(crate) struct Listeners {
     pub(crate) client: TcpListener,
     pub(crate) peer: TcpListener,
@@ -107,7 +108,7 @@ pub(crate) struct Listeners {
     pub(crate) redis: Option<TcpListener>,
 }
 
-/// Binds a port. The error says which setting is wrong.
+/// Binds `address`. The error names the setting `field`.
 pub(crate) async fn bind(field: &str, address: &str) -> Result<TcpListener, Failure> {
     let listening = names::bind(address).await;
     listening.map_err(|source| listen_failure(&ListenError { field: field.into(), address: address.into(), source }))
@@ -123,8 +124,8 @@ fn listen_failure(error: &ListenError) -> Failure {
             Failure::usage(format!("{error}: another process is using that port. Choose a different port {hint}"))
         }
         ErrorKind::PermissionDenied | ErrorKind::InvalidInput => Failure::usage(error.to_string()),
-        // When a machine boots, its network or the name may come later. This exit code tells a service manager to start
-        // the node again.
+        // During boot, the network or DNS may not be ready yet. This exit code makes a service manager restart the
+        // node.
         _ => Failure::internal(error.to_string()),
     }
 }
@@ -138,7 +139,7 @@ pub(crate) struct RunningNode {
 }
 
 impl RunningNode {
-    /// Starts the node and its frontend on bound ports.
+    /// Starts the node and its frontend on the given listeners.
     pub(crate) async fn start(
         settings: Settings,
         listeners: Listeners,
@@ -178,13 +179,13 @@ impl RunningNode {
             None => peer_port,
         };
         let frontend = Frontend::new(frontend).map_err(|error| Failure::usage(error.to_string()))?;
-        // From here on signals count, also while the node replays its log.
+        // Handle signals from here on, including while the node replays its log.
         let stop = CancellationToken::new();
         let started = Arc::new(OnceLock::new());
         let notifier = Arc::new(SystemdNotifier::from_env());
         spawn_shutdown_handler(shutdown_signals, Arc::clone(&started), &stop, Arc::clone(&notifier));
         let node = Node::start(node, peer_port, frontend.observer()).await.map_err(|error| start_failure(&error))?;
-        // This is the only place that sets it.
+        // Cannot fail: the cell is set nowhere else.
         let _first = started.set(node.clone());
         let redis = redis.map(display);
         info!(node_id, %client, %peer, %http, redis, data_dir = %data_dir.display(), "node started");
@@ -197,7 +198,7 @@ impl RunningNode {
         Ok(Self { node, frontend, stop, notifier })
     }
 
-    /// Serves until a signal or a failure. Then it stops the other parts, within a time limit.
+    /// Serves until a signal arrives or the node or frontend fails, then shuts down the rest within `STOP_TIMEOUT`.
     pub(crate) async fn run_until_stopped(&mut self) -> Result<Exit, Failure> {
         let ended = tokio::select! {
             reason = self.node.stopped() => stop_result(reason),
@@ -215,7 +216,7 @@ impl RunningNode {
         self.notifier.notify_stopping();
         let stopped = async {
             if !self.frontend.is_finished() {
-                // The first failure is the reason for the end. A later one of the frontend follows from it.
+                // Report only the first failure. A later frontend error is a consequence of it.
                 let _result = (&mut self.frontend).await;
             }
             self.node.shutdown().await;
@@ -228,8 +229,7 @@ impl RunningNode {
     }
 }
 
-/// Ends the process after `limit`. It uses a thread of its own, because the threads of the runtime may be the ones that
-/// hang.
+/// Exits the process after `limit`. Uses a dedicated thread, because the runtime's threads may be hung.
 fn force_exit_after(limit: Duration) {
     let force_exit = move || {
         std::thread::sleep(limit);
@@ -245,7 +245,7 @@ fn stop_result(reason: StopReason) -> Result<(), Failure> {
     match reason {
         StopReason::Shutdown => Ok(()),
         StopReason::Fatal(message) => Err(Failure::internal(format!("the node failed: {message}"))),
-        // This exit code has a service manager start the node again.
+        // This exit code makes a service manager restart the node.
         StopReason::LogConflict(message) => Err(Failure::internal(message)),
         StopReason::Identity(message) | StopReason::UnsupportedLevel(message) | StopReason::Diverged(message) => {
             Err(Failure::new(Exit::Rejected, message))
@@ -270,8 +270,8 @@ fn local_address_failure(error: std::io::Error) -> Failure {
     Failure::internal(format!("cannot get the address of a bound port: {error}"))
 }
 
-/// Stops the node at the first ending signal. A signal that the process was started to ignore stays ignored, so that
-/// Ctrl-C at a script does not end nodes in its background.
+/// Spawns a task that stops the node on the first shutdown signal. Signals that were ignored at startup stay ignored,
+/// so that pressing Ctrl-C in a script does not stop the nodes that it runs in the background.
 fn spawn_shutdown_handler(
     mut shutdown_signals: Signals,
     started: Arc<OnceLock<Node>>,
@@ -282,7 +282,7 @@ fn spawn_shutdown_handler(
     runtime::spawn(async move {
         let signal = shutdown_signals.next().await;
         info!(?signal, "shutdown requested");
-        // A node that is starting from a disk that hangs does not see the token.
+        // A node that is stuck on a hung disk during startup never checks the cancellation token.
         force_exit_after(FORCED_EXIT_TIMEOUT_AFTER_SIGNAL);
         notifier.notify_stopping();
         if let Some(node) = started.get() {
@@ -293,7 +293,7 @@ fn spawn_shutdown_handler(
     });
 }
 
-/// Logs these signals and goes on. Tools send them to all servers, to rotate logs or to reload settings.
+/// Tools send these signals to all servers, to rotate logs or reload settings, so they must not stop the node.
 fn log_and_ignore_signals(mut signals: Signals) {
     runtime::spawn(async move {
         loop {

@@ -1,4 +1,5 @@
-//! What openraft logs as errors only because its node was told to stop: peers and tasks still asked it something.
+//! Suppresses the errors that openraft logs during a graceful shutdown, when peers and tasks are still sending it
+//! requests.
 
 use std::fmt::{self, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,18 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-/// Each of these lines says in one of these ways that openraft has stopped, and not that it failed.
+/// Fragments of error messages that mean that openraft has stopped, not that it has failed.
 const SHUTDOWN_MESSAGES: [&str; 4] =
     ["raft stopped", "failed to receive from RaftCore", ": rx recv error", " to RaftCore; when:("];
 
-/// This process stops, and nothing has failed.
+/// Set once a graceful shutdown has begun. Not set if the node stops because of a failure.
 static IS_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn start_suppressing() {
     IS_SHUTTING_DOWN.store(true, Ordering::Relaxed);
 }
 
-/// Whether a line of the log only tells of an orderly stop.
+/// Returns whether `event` is an openraft error that is expected during a graceful shutdown.
 pub(crate) fn should_suppress(event: &Event<'_>) -> bool {
     let is_error = *event.metadata().level() == Level::ERROR;
     IS_SHUTTING_DOWN.load(Ordering::Relaxed) && is_error && event.metadata().target().starts_with("openraft") && {
@@ -49,7 +50,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether each event is explained.
+    /// Records the result of `should_suppress` for each event.
     struct RecordingLayer(Arc<Mutex<Vec<bool>>>);
 
     impl<S: Subscriber> Layer<S> for RecordingLayer {

@@ -1,4 +1,4 @@
-//! Tells systemd how the node is, if the unit has `Type=notify`. The messages are those of `sd_notify(3)`.
+//! Reports the node's status to systemd through `sd_notify(3)`, for units with `Type=notify`.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
@@ -10,14 +10,14 @@ use leasehold_consensus::{Node, Readiness};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// Where systemd listens: a path, or an abstract name behind an @.
+/// Holds the address of systemd's socket: a path, or an abstract name prefixed with `@`.
 pub(crate) const NOTIFY_SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
-/// Set if systemd ends a process that is silent for too long.
+/// Set if systemd's watchdog is enabled for this service.
 const WATCHDOG_VARIABLE: &str = "WATCHDOG_USEC";
-/// How often the node is looked at. A watchdog has to wait some times longer.
+/// How often the node's readiness is polled. The watchdog timeout must be several times longer.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The service manager that started this process, if it wants to hear of it.
+/// Sends notifications to systemd. Does nothing if `NOTIFY_SOCKET` is not set.
 pub(crate) struct SystemdNotifier {
     socket: Option<(UnixDatagram, SocketAddr)>,
     has_watchdog: bool,
@@ -36,10 +36,10 @@ impl SystemdNotifier {
         Self { socket, has_watchdog }
     }
 
-    /// Says that the node has started, and then how it is, until `stop`.
+    /// Sends `READY=1`, then status changes and watchdog pings until `stop` is canceled.
     ///
-    /// A node has started once it answers the others. It cannot wait for a leader: that needs other nodes, which an
-    /// operator may start only after this one.
+    /// A node counts as started once it responds to its peers. It cannot wait for a leader, because an election needs
+    /// other nodes, which the operator may start only after this one.
     pub(crate) async fn report_status(&self, node: &Node, stop: &CancellationToken) {
         if self.socket.is_none() {
             return;
@@ -58,7 +58,7 @@ impl SystemdNotifier {
             }
             if last_status.as_ref() != Some(&status) {
                 let started = if last_status.is_none() { "READY=1\n" } else { "" };
-                // What does not arrive is told again.
+                // If sending fails, the next iteration retries.
                 if self.notify(&format!("{started}STATUS={}", status.replace('\n', " "))) {
                     last_status = Some(status);
                 }
@@ -72,18 +72,17 @@ impl SystemdNotifier {
         }
     }
 
-    /// Says that the process is about to end.
     pub(crate) fn notify_stopping(&self) {
         self.notify("STOPPING=1\nSTATUS=stopping");
     }
 
-    /// Whether the message was taken.
+    /// Returns whether the message was sent.
     fn notify(&self, message: &str) -> bool {
         self.socket.as_ref().is_some_and(|(socket, to)| socket.send_to_addr(message.as_bytes(), to).is_ok())
     }
 }
 
-/// Where the service manager of this process listens, if there is one.
+/// Returns the address in `NOTIFY_SOCKET`, or `None` if the variable is unset or empty.
 pub(crate) fn notify_socket_address() -> Option<io::Result<SocketAddr>> {
     let address = std::env::var_os(NOTIFY_SOCKET_VARIABLE).filter(|address| !address.is_empty())?;
     Some(match address.as_bytes() {
@@ -94,7 +93,7 @@ pub(crate) fn notify_socket_address() -> Option<io::Result<SocketAddr>> {
 
 fn open(to: SocketAddr) -> io::Result<(UnixDatagram, SocketAddr)> {
     let socket = UnixDatagram::unbound()?;
-    // A reader that hangs must not hold up the node.
+    // A stalled receiver must not block the node.
     socket.set_nonblocking(true)?;
     Ok((socket, to))
 }

@@ -1,8 +1,8 @@
-//! What nodes and clients get from their surroundings, except clocks and disks: randomness, connections and settings.
+//! The environment of nodes and clients, apart from clocks and disks: randomness, networking and settings.
 //!
-//! Normally these come from the operating system. A simulation runs many nodes and clients on one thread, and this
-//! crate gives them a seeded source of randomness and a simulated network instead. [`settings`] only reads text, and is
-//! the same in both.
+//! These normally come from the operating system. In a simulation, which runs many nodes and clients on one thread,
+//! this crate provides a seeded RNG and a simulated network instead. [`settings`] only parses text and behaves the same
+//! in both cases.
 
 #[cfg(unix)]
 pub mod descriptors;

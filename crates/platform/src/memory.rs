@@ -1,9 +1,9 @@
-//! The memory that this process uses, and how much it may use.
+//! The memory usage and memory limit of this process.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Returns how much memory the machine has, or the container if it has less. Returns `None` if the system does not say.
+/// Returns the machine's total memory or the cgroup limit, whichever is lower. Returns `None` if neither is available.
 #[must_use]
 pub fn limit_bytes() -> Option<u64> {
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_size_field(&text, "MemTotal:"));
@@ -13,21 +13,21 @@ pub fn limit_bytes() -> Option<u64> {
     limits.chain(machine).min()
 }
 
-/// Returns how much memory this process uses, without what is only a copy of files.
+/// Returns the resident memory of this process, excluding file-backed pages.
 #[must_use]
 pub fn used_bytes() -> Option<u64> {
     parse_size_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
 }
 
-/// Reads a line such as `MemTotal:       2048 kB`.
+/// Parses a line such as `MemTotal: 2048 kB` and returns the size in bytes.
 fn parse_size_field(text: &str, name: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = value.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kib << 10)
 }
 
-/// Returns the files that may have a limit, for the control group of the process and all groups around it. In a
-/// container, only the outermost one is there.
+/// Returns the memory limit files of the process's cgroup and all its ancestors. Inside a container, only the root one
+/// exists.
 fn cgroup_limit_files(groups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {

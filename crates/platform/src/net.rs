@@ -1,4 +1,4 @@
-//! Byte streams between hosts, over TCP or over the network of a simulation, with TLS or without.
+//! Byte streams between hosts, over TCP or a simulated network, with optional TLS.
 
 mod bearer;
 mod diagnosis;
@@ -33,16 +33,13 @@ pub use self::port::{Plaintext, SecuredPort, Security, Socket, TlsStatus};
 use crate::names::{AddressCache, Resolve, is_localhost};
 use crate::token::TokenSource;
 
-/// The pause after a failed accept. It may have failed for want of file descriptors, and then the next one would fail
-/// at once.
+/// The delay after a failed accept. If the process is out of file descriptors, an immediate retry would fail too.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The longest time that the other end may leave what was sent unacknowledged. By default it would take a quarter of an
-/// hour until a write to a machine that is gone fails.
+/// How long sent data may remain unacknowledged. By default, a write to a dead machine takes about 15 minutes to fail.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Prepares an accepted connection.
 fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
@@ -50,19 +47,19 @@ fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// A byte stream.
+/// A bidirectional async byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 
 /// A source of incoming connections.
 pub trait Accept: Send + 'static {
-    /// Returns the next connection, and the address at its other end.
+    /// Returns the next connection and its remote address.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>>;
-    /// Returns the address that it is bound to.
+    /// Returns the bound address.
     fn local_addr(&self) -> io::Result<SocketAddr>;
-    /// Returns whether the client at this address has the secret of the cluster. Over TCP its certificate says so, and
-    /// never its address.
+    /// Returns whether the client at this address has the cluster secret. Over TCP, this is determined by the client's
+    /// certificate, never by its address.
     fn has_cluster_secret(&self, _client: SocketAddr) -> bool {
         false
     }
@@ -83,7 +80,7 @@ impl Accept for TcpListener {
     }
 }
 
-/// A bound port.
+/// A listener for TCP, TLS or simulated connections.
 pub struct Listener(ListenerKind);
 
 enum ListenerKind {
@@ -105,13 +102,13 @@ impl From<TcpListener> for Listener {
 }
 
 impl Listener {
-    /// Returns a listener for something else than TCP.
+    /// Creates a listener for a transport other than TCP.
     #[must_use]
     pub fn new(accept: Box<dyn Accept>) -> Self {
         Self(ListenerKind::Custom(accept))
     }
 
-    /// Returns the same port with TLS. Ports of a simulation have none.
+    /// Enables TLS on this listener. Has no effect on simulated listeners.
     #[must_use]
     pub fn with_tls(self, port: SecuredPort) -> Self {
         match self.0 {
@@ -120,7 +117,7 @@ impl Listener {
         }
     }
 
-    /// Returns the next connection.
+    /// Returns the next connection and its remote address.
     pub async fn accept(&mut self) -> io::Result<(Connection, SocketAddr)> {
         let tls_status = TlsStatus::default();
         let (stream, remote) = match &mut self.0 {
@@ -141,7 +138,7 @@ impl Listener {
         Ok((Connection { stream, addresses, first_byte_timer: None, tls_status }, remote))
     }
 
-    /// Returns the address that it is bound to.
+    /// Returns the bound address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             ListenerKind::Custom(accept) => accept.local_addr(),
@@ -149,8 +146,8 @@ impl Listener {
         }
     }
 
-    /// Returns all connections, in the form that tonic needs. A connection that sends nothing at all for `silence_max`
-    /// is closed, because its peer may be gone.
+    /// Returns the stream of connections that tonic serves. A connection that sends nothing within `first_byte_timeout`
+    /// is closed, because the client may be gone.
     pub fn incoming(self, first_byte_timeout: Duration) -> impl Stream<Item = io::Result<Connection>> + Send {
         stream::unfold(self, move |mut listener| async move {
             let accepted = listener.accept().await.map(|(connection, _)| {
@@ -169,19 +166,20 @@ impl Listener {
 pub struct Connection {
     stream: Box<dyn ByteStream>,
     addresses: TcpConnectInfo,
-    /// There until the first byte has come.
+    /// `None` once the first byte has arrived.
     first_byte_timer: Option<Pin<Box<Sleep>>>,
     tls_status: TlsStatus,
 }
 
 impl Connection {
-    /// Returns what tells whether it is encrypted.
+    /// Returns a handle to the connection's TLS status.
     #[must_use]
     pub fn tls_status(&self) -> TlsStatus {
         self.tls_status.clone()
     }
 
-    /// Looks after a write that waits. A server may write first, and a port with TLS waits for the client before.
+    /// Applies the first-byte timeout to a pending write. A server may write first, but on a TLS port that write blocks
+    /// until the client sends something.
     fn check_timeout_if_pending(
         &mut self,
         cx: &mut Context<'_>,
@@ -190,7 +188,7 @@ impl Connection {
         if written.is_pending() { self.poll_first_byte_timeout(cx).map(Err) } else { written }
     }
 
-    /// Breaks the connection once nothing at all has come for too long.
+    /// Yields a timeout error if the first byte has not arrived in time.
     fn poll_first_byte_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         match &mut self.first_byte_timer {
             Some(first_byte_timer) => first_byte_timer.as_mut().poll(cx).map(|()| io::ErrorKind::TimedOut.into()),
@@ -253,7 +251,7 @@ impl Connected for Connection {
     }
 }
 
-/// Returns whether a host has answered that no program listens there.
+/// Returns whether the source chain of `error` contains a "connection refused" error.
 #[must_use]
 pub fn is_connection_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
@@ -261,63 +259,64 @@ pub fn is_connection_refused(error: &(dyn std::error::Error + 'static)) -> bool 
         .any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Returns what the last of an error's causes says.
+/// Returns the message of the last error in the source chain.
 #[must_use]
 pub fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     std::iter::successors(Some(error), |error| error.source()).last().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Returns the host of an address `HOST:PORT`, an IPv6 address without its brackets.
+/// Returns the host part of `HOST:PORT`, without the brackets of an IPv6 address.
 #[must_use]
 pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// Returns whether only this machine reaches an address.
+/// Returns whether the host of `HOST:PORT` is `localhost` or a loopback address.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
     let host = host_of(address);
     is_localhost(host) || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns whether a node has answered that it takes only TLS.
+/// Returns whether a node rejected the connection because it requires TLS.
 #[must_use]
 pub fn is_tls_required(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
         .any(|error| error.to_string().contains(TLS_REQUIRED_MESSAGE))
 }
 
-/// Opens connections.
+/// A transport for outgoing connections.
 pub trait Dial: Send + Sync + 'static {
     /// Connects to `HOST:PORT`.
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
-    /// Waits until it is known where the name in an address leads now.
+    /// Resolves the host of `address` and waits for the result.
     fn look_up(&self, _address: String) -> BoxFuture<'static, io::Result<()>> {
         async { Ok(()) }.boxed()
     }
-    /// Returns a copy that takes its IP addresses from `hosts`, or `None` if that is not supported.
+    /// Returns a copy that gets its IP addresses from `hosts`, or `None` if that is not supported.
     fn with_address_cache(&self, _hosts: AddressCache) -> Option<Arc<dyn Dial>> {
         None
     }
-    /// Returns whether a node that dials so takes TLS on its own ports: `none`, `optional` or `required`.
+    /// Returns the TLS mode on the ports of the node that uses this dialer: `none`, `optional` or `required`.
     fn encryption(&self) -> &'static str {
         "none"
     }
-    /// Returns what a node that dials so proves itself with, and whom it trusts: see [`crate::tls::NodeTls::secrets`].
+    /// Returns the names of the secrets that the node trusted when the dialer was created. See
+    /// [`crate::tls::NodeTls::secrets`].
     fn secrets(&self) -> &[String] {
         &[]
     }
-    /// The same at present: a node reads its secret again when that changes.
+    /// Like `secrets`, but reflects any reloads of the secret file.
     fn present_secrets(&self) -> Vec<String> {
         self.secrets().to_vec()
     }
-    /// Returns whether nobody on the way can read what a client sends.
+    /// Returns whether a client's traffic is protected from eavesdropping.
     fn is_encrypted(&self) -> bool {
         false
     }
 }
 
-/// Opens them over TCP.
+/// Dials plaintext TCP.
 struct TcpDial(AddressCache);
 
 impl Dial for TcpDial {
@@ -346,15 +345,15 @@ async fn connect_tcp(hosts: &AddressCache, address: &str) -> io::Result<TcpStrea
     Ok(stream)
 }
 
-/// How connections are opened. It is cheap to clone.
+/// Opens outgoing connections. Cheap to clone.
 #[derive(Clone)]
 pub struct Dialer {
     dial: Arc<dyn Dial>,
-    /// Of the hosts that it has connected to over TCP.
+    /// The addresses of the hosts dialed over TCP.
     hosts: AddressCache,
     is_discovery_disabled: bool,
     prefers_leader: bool,
-    /// Of the client that dials.
+    /// The client's access token, if any.
     token: Option<TokenSource>,
 }
 
@@ -378,25 +377,25 @@ impl Default for Dialer {
 }
 
 impl Dialer {
-    /// Opens them over TCP.
+    /// Creates a dialer for plaintext TCP.
     #[must_use]
     pub fn tcp() -> Self {
         Self::default()
     }
 
-    /// Opens them over something else.
+    /// Creates a dialer for a custom transport.
     #[must_use]
     pub fn new(dial: Arc<dyn Dial>) -> Self {
         Self { dial, ..Self::default() }
     }
 
-    /// Returns the addresses of the hosts that it connects to.
+    /// Returns the dialer's address cache.
     #[must_use]
     pub fn hosts(&self) -> &AddressCache {
         &self.hosts
     }
 
-    /// Has it know the addresses of hosts as `hosts` does, which it uses.
+    /// Sets the address cache, which should be the one that the underlying `Dial` uses.
     #[must_use]
     pub fn with_hosts(self, hosts: AddressCache) -> Self {
         Self { hosts, ..self }
@@ -410,67 +409,68 @@ impl Dialer {
         Some(Self { dial: self.dial.with_address_cache(hosts.clone())?, hosts, ..self.clone() })
     }
 
-    /// Keeps a client on its node even if another one is the leader.
+    /// Keeps the client on its current node even if another node is the leader.
     #[must_use]
     pub fn without_leader_preference(self) -> Self {
         Self { prefers_leader: false, ..self }
     }
 
-    /// Returns whether a client moves to the leader.
+    /// Returns whether the client should switch to the leader.
     #[must_use]
     pub fn prefers_leader(&self) -> bool {
         self.prefers_leader
     }
 
-    /// Opens none to addresses that a client has learnt from the cluster.
+    /// Restricts the client to its configured endpoints, excluding addresses discovered from the cluster.
     #[must_use]
     pub fn to_given_addresses(self) -> Self {
         Self { is_discovery_disabled: true, ..self }
     }
 
-    /// Whether a client may connect to addresses that it has learnt from the cluster.
+    /// Returns whether the client may connect to addresses discovered from the cluster.
     #[must_use]
     pub fn takes_learnt_addresses(&self) -> bool {
         !self.is_discovery_disabled
     }
 
-    /// Returns whether a node that dials so takes TLS on its own ports: `none`, `optional` or `required`.
+    /// Returns the TLS mode on the ports of the node that uses this dialer: `none`, `optional` or `required`.
     #[must_use]
     pub fn encryption(&self) -> &'static str {
         self.dial.encryption()
     }
 
-    /// Returns what a node that dials so proves itself with, and whom it trusts: see [`crate::tls::NodeTls::secrets`].
+    /// Returns the names of the secrets that the node trusted when the dialer was created. See
+    /// [`crate::tls::NodeTls::secrets`].
     #[must_use]
     pub fn secrets(&self) -> &[String] {
         self.dial.secrets()
     }
 
-    /// Returns the same as it is at present: a node reads its secret again when that changes.
+    /// Like `secrets`, but reflects any reloads of the secret file.
     #[must_use]
     pub fn present_secrets(&self) -> Vec<String> {
         self.dial.present_secrets()
     }
 
-    /// Waits until it is known where the name in an address leads now. Connections may go to its last known addresses, and
-    /// these may be those of others by now.
+    /// Resolves the host of `address` and waits for the result. Otherwise, connections may use cached addresses that
+    /// now belong to another host.
     pub async fn look_up(&self, address: &str) -> io::Result<()> {
         self.dial.look_up(address.to_owned()).await
     }
 
-    /// Returns a channel that connects when it is first used, and again after the connection broke.
+    /// Returns a channel that connects on first use and reconnects after a failure.
     #[must_use]
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
         endpoint.connect_with_connector_lazy(Connector(Arc::clone(&self.dial)))
     }
 
-    /// Returns a channel that is connected.
+    /// Connects to `endpoint` and returns the channel.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         endpoint.connect_with_connector(Connector(Arc::clone(&self.dial))).await
     }
 }
 
-/// A [`Dial`] in the form that hyper needs.
+/// Adapts a [`Dial`] to hyper's connector interface.
 #[derive(Clone)]
 struct Connector(Arc<dyn Dial>);
 

@@ -4,11 +4,11 @@ use rand::RngCore;
 
 use crate::simulation::with_seeded_rng;
 
-/// The source of randomness for this thread.
+/// An RNG that uses the simulation's seeded generator if one is running on this thread, and the thread RNG otherwise.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlatformRng(());
 
-/// Returns the source of randomness for this thread.
+/// Returns the RNG for this thread.
 #[must_use]
 pub fn rng() -> PlatformRng {
     PlatformRng(())

@@ -1,8 +1,8 @@
-//! Text that a person typed: into a variable, a file or a command line.
+//! Normalizes user-supplied text from environment variables, files and the command line.
 //!
-//! The same line `NAME="prod "` can give a program different values. A shell makes `prod ` of it, and
-//! `docker run --env-file` makes `"prod "`. Both must mean the same namespace. So quotes and blanks around a text are
-//! removed until none are left. A text that may be a slip is refused, and the error shows the right form.
+//! The line `NAME="prod "` yields different values depending on what reads it: a shell passes `prod `, while `docker
+//! run --env-file` passes `"prod "`. Both must mean the same namespace, so surrounding quotes and whitespace are
+//! stripped repeatedly. Text that looks like a mistake is rejected with an error that shows the correct form.
 
 mod credential;
 mod file;
@@ -17,32 +17,32 @@ pub use self::credential::{contains_credential, display_path};
 pub use self::file::{EncodingError, Secret, decode_text, read_bytes, read_text};
 pub use self::path::{InvalidPath, check_path};
 
-/// Quotes that people and word processors put around a text.
+/// Opening and closing quotes, including the typographic ones that word processors insert.
 const QUOTE_PAIRS: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
 
-/// The end of the name of a companion variable. If the companion has the same text, the text is taken literally.
-/// `leasehold lock` sets it for its command where cleaning would change a text.
+/// The name suffix of a companion variable. If the companion has the same value, the value is used verbatim. `leasehold
+/// lock` sets it for its child process when cleaning would change a value.
 pub const VERBATIM_SUFFIX: &str = "_VERBATIM";
 
-/// A text without the quotes and blanks around it.
+/// Text with its surrounding quotes and whitespace removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CleanedText {
-    /// The text. If it is empty, nothing was set.
+    /// The cleaned text. Empty means unset.
     pub text: String,
-    /// What was removed from its ends.
+    /// The kind of characters removed, if any.
     pub removed: Option<RemovedChars>,
 }
 
-/// What was removed around a text.
+/// The kind of characters that were removed from around a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemovedChars {
-    /// White space, line ends, a byte order mark, characters without width.
+    /// Whitespace, line breaks, a byte order mark or zero-width characters.
     Whitespace,
-    /// Pairs of quotes, perhaps with blanks.
+    /// Pairs of quotes, and possibly whitespace.
     Quotes,
 }
 
-/// Why a text cannot be taken as it is.
+/// An error for text that is probably not what the user intended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidText {
     text: String,
@@ -107,7 +107,7 @@ impl fmt::Display for InvalidText {
 
 impl std::error::Error for InvalidText {}
 
-/// Reads a variable. An empty one counts as not set.
+/// Reads and cleans an environment variable. An empty value is treated as unset.
 pub fn read_env_var(name: &str) -> Result<Option<CleanedText>, InvalidText> {
     match std::env::var_os(name) {
         Some(raw) => clean_env_value(&raw, std::env::var_os(name.to_owned() + VERBATIM_SUFFIX).as_ref()),
@@ -115,16 +115,16 @@ pub fn read_env_var(name: &str) -> Result<Option<CleanedText>, InvalidText> {
     }
 }
 
-/// Cleans the text `raw` of a variable, whose companion with [`VERBATIM_SUFFIX`] may be set. If it is not UTF-8, it counts as
-/// not set: no setting has such a text.
+/// Cleans a variable's value, unless it equals `verbatim`, the value of its [`VERBATIM_SUFFIX`] companion. A value that
+/// is not UTF-8 is treated as unset, because it is not valid for any setting.
 pub fn clean_env_value(raw: &OsString, verbatim: Option<&OsString>) -> Result<Option<CleanedText>, InvalidText> {
     let Some(text) = raw.to_str() else { return Ok(None) };
     let cleaned = if verbatim == Some(raw) { CleanedText { text: text.into(), removed: None } } else { clean(text)? };
     Ok(Some(cleaned).filter(|cleaned| !cleaned.text.is_empty()))
 }
 
-/// Removes blanks and pairs of quotes from the ends, in whatever order they come. A text that a shell has already
-/// unquoted gives the same result.
+/// Strips surrounding whitespace and pairs of quotes, in any order. The result is the same whether or not a shell has
+/// already unquoted the text.
 pub fn clean(text: &str) -> Result<CleanedText, InvalidText> {
     let bare = unquote(text);
     let invalid = |kind| InvalidText { text: bare.into(), kind };
@@ -148,8 +148,8 @@ pub fn clean(text: &str) -> Result<CleanedText, InvalidText> {
     Ok(CleanedText { text: bare.into(), removed })
 }
 
-/// Cleans a list with commas, `HOST:PORT,HOST:PORT` or `ID=HOST:PORT,…`, and each of its parts. Empty parts are left
-/// out.
+/// Cleans a comma-separated list (`HOST:PORT,HOST:PORT` or `ID=HOST:PORT,…`) and each of its items. Empty items are
+/// dropped.
 pub fn clean_list(text: &str) -> Result<String, InvalidText> {
     let mut list = Vec::new();
     for item in unquote(text).split(',') {
@@ -160,39 +160,38 @@ pub fn clean_list(text: &str) -> Result<String, InvalidText> {
     Ok(list.join(","))
 }
 
-/// Returns an address without the quotes and blanks around it, or around the list that it comes from. No address has
-/// any of its own.
+/// Trims quotes, including unmatched ones, and whitespace from an address. They may have surrounded the address or the
+/// list that it was split from, and are never part of the address.
 #[must_use]
 pub fn trim_quotes_and_whitespace(text: &str) -> &str {
     text.trim_matches(|c| is_trimmable(c) || QUOTE_PAIRS.iter().any(|(open, close)| c == *open || c == *close))
 }
 
-/// Returns a text without the blanks at its ends. It keeps quotes, which may be meant: a shell or a config file has
-/// already removed its own.
+/// Trims whitespace but keeps quotes, which may be intentional: the shell or config parser has already removed its own.
 #[must_use]
 pub fn trim_whitespace(text: &str) -> &str {
     text.trim_matches(is_trimmable)
 }
 
-/// Returns whether a pair of quotes stands around the text.
+/// Returns whether the text is enclosed in a pair of quotes.
 #[must_use]
 pub fn is_quoted(text: &str) -> bool {
     strip_quote_pair(text).is_some()
 }
 
-/// Returns the first invisible character of a text, if it has one.
+/// Returns the first invisible character in the text, if any.
 #[must_use]
 pub fn find_invisible_char(text: &str) -> Option<char> {
     let may_join = may_need_joiners(text);
     text.chars().find(|c| is_invisible(*c) || (!may_join && is_joiner_or_bidi_control(*c)))
 }
 
-/// Some scripts need joiners between letters, and so do pictures that are made of several.
+/// Returns whether the text has visible non-ASCII characters. Some scripts and emoji sequences need joiners.
 fn may_need_joiners(text: &str) -> bool {
     text.chars().any(|c| !c.is_ascii() && !is_invisible(c) && !is_joiner_or_bidi_control(c))
 }
 
-/// Returns the text with escapes for all characters that are invisible or look like others, and for blanks at its ends.
+/// Escapes invisible and lookalike characters, and leading and trailing spaces.
 #[must_use]
 pub fn escape_confusables(text: &str) -> Cow<'_, str> {
     if find_confusable_char(text).is_none() && !text.starts_with(' ') && !text.ends_with(' ') {
@@ -215,14 +214,14 @@ pub fn escape_confusables(text: &str) -> Cow<'_, str> {
     out.into()
 }
 
-/// Returns the first character that makes a text look like another one. This is an invisible character, a blank of
-/// another kind, or an accent apart from its letter.
+/// Returns the first character that could make the text look like a different one: an invisible character, whitespace
+/// other than a space, or a combining accent.
 #[must_use]
 pub fn find_confusable_char(text: &str) -> Option<char> {
     find_invisible_char(text).or_else(|| text.chars().find(|c| is_lookalike(*c)))
 }
 
-/// Returns whether this is a blank of another kind, or an accent apart from its letter.
+/// Returns whether `c` is whitespace other than a space, or a combining accent.
 fn is_lookalike(c: char) -> bool {
     (c.is_whitespace() && c != ' ') || ('\u{300}'..='\u{36f}').contains(&c)
 }
@@ -235,18 +234,19 @@ fn unquote(text: &str) -> &str {
     rest
 }
 
-/// Returns the text before a `#` that begins a comment for a shell, if there is one.
+/// Returns the text before a `#` that a shell would treat as the start of a comment, if there is one.
 fn text_before_comment(text: &str) -> Option<&str> {
     let mut before = text.match_indices('#').filter_map(|(at, _)| text.get(..at));
     before.find(|before| before.ends_with(is_trimmable))
 }
 
-/// Finds `$NAME`, `${NAME}` and `$(…)`.
+/// Returns whether the text contains `$NAME`, `${NAME}` or `$(…)`.
 fn has_shell_variable(text: &str) -> bool {
     text.split('$').skip(1).any(|after| after.starts_with(|c: char| c.is_ascii_alphabetic() || "_{(".contains(c)))
 }
 
-/// Returns the text inside a pair of quotes. `"a","b"` is not in quotes, though it begins and ends with one.
+/// Returns the text inside a pair of quotes. `"a","b"` does not count as quoted, although it starts and ends with a
+/// quote.
 fn strip_quote_pair(text: &str) -> Option<&str> {
     let inside = |(open, close): &(char, char)| text.strip_prefix(*open)?.strip_suffix(*close);
     QUOTE_PAIRS.iter().find_map(|pair| inside(pair).filter(|inside| !inside.contains([pair.0, pair.1])))
@@ -256,13 +256,12 @@ fn is_trimmable(c: char) -> bool {
     c.is_whitespace() || is_joiner_or_bidi_control(c) || (is_invisible(c) && !c.is_control())
 }
 
-/// Returns whether this is a control character, or one without width that no script needs.
+/// Returns whether `c` is a control character, or a zero-width character that no writing system needs.
 fn is_invisible(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{ad}' | '\u{200b}' | '\u{2060}'..='\u{2064}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}')
 }
 
-/// Returns whether this joins or parts letters, or says in which direction text runs.
 fn is_joiner_or_bidi_control(c: char) -> bool {
     matches!(c, '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -277,7 +276,7 @@ mod tests {
 
     #[test]
     fn env_file_and_shell_values_clean_to_same_text() {
-        // On the left is what `docker run --env-file` leaves, on the right what a shell does.
+        // Each pair is the value from `docker run --env-file` and the value from a shell.
         for (env_file_value, unquoted) in [
             ("\"prod\"", "prod"),
             ("'prod'", "prod"),

@@ -1,4 +1,4 @@
-//! The simulation that runs on the current thread, if there is one.
+//! Tracks whether a simulation is running on the current thread.
 
 use std::cell::RefCell;
 
@@ -9,17 +9,17 @@ thread_local! {
     static SEEDED_RNG: RefCell<Option<StdRng>> = const { RefCell::new(None) };
 }
 
-/// The simulation of this thread. It ends when this is dropped.
+/// A guard that ends this thread's simulation when dropped.
 #[derive(Debug)]
 #[must_use = "the simulation ends when this guard is dropped"]
 pub struct Simulation(());
 
 impl Simulation {
-    /// Begins a simulation. From here on, this thread draws its randomness from `seed`, and runs blocking work in line,
-    /// so that nothing happens beside it.
+    /// Starts a simulation. The thread then derives all randomness from `seed` and runs blocking work inline, so that
+    /// nothing runs in parallel with it.
     ///
     /// # Panics
-    /// If this thread runs a simulation already.
+    /// If a simulation is already running on this thread.
     pub fn start(seed: u64) -> Self {
         SEEDED_RNG.with_borrow_mut(|running| {
             assert!(running.is_none(), "one simulation at a time on a thread");
@@ -35,13 +35,13 @@ impl Drop for Simulation {
     }
 }
 
-/// Returns whether this thread runs a simulation.
+/// Returns whether a simulation is running on this thread.
 #[must_use]
 pub fn is_running() -> bool {
     SEEDED_RNG.with_borrow(Option::is_some)
 }
 
-/// Draws from the simulation of this thread, or returns `None` if there is none.
+/// Calls `draw` with the simulation's RNG. Returns `None` if no simulation is running on this thread.
 pub(crate) fn with_seeded_rng<T>(draw: impl FnOnce(&mut StdRng) -> T) -> Option<T> {
     SEEDED_RNG.with_borrow_mut(|running| running.as_mut().map(draw))
 }

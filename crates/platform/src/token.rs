@@ -1,4 +1,4 @@
-//! The token by which a cluster knows a client.
+//! Access tokens, which authenticate clients to a cluster.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ use crate::settings::{self, CredentialKind};
 
 const PREFIX: &str = CredentialKind::Token.prefix();
 const RANDOM_BYTES: usize = 32;
-/// Characters after the prefix.
+/// The number of characters after the prefix.
 const ENCODED_CHARS: usize = 43;
 
-/// A token. The cluster has only its hash. It is never shown in errors or logs.
+/// An access token. The cluster stores only its hash, and it never appears in errors or logs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessToken(String);
 
@@ -29,7 +29,7 @@ impl fmt::Debug for AccessToken {
 }
 
 impl AccessToken {
-    /// Returns a new one.
+    /// Generates a random token.
     #[must_use]
     pub fn generate() -> Self {
         let mut bytes = [0; RANDOM_BYTES];
@@ -37,26 +37,26 @@ impl AccessToken {
         Self(PREFIX.to_owned() + &URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// Returns the text, for its owner alone.
+    /// Returns the plaintext token, which must only be shown to its owner.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.0
     }
 
-    /// Returns what the cluster knows it by.
+    /// Returns the hash by which the cluster identifies the token.
     #[must_use]
     pub fn sha256(&self) -> [u8; 32] {
         Sha256::digest(&self.0).into()
     }
 
-    /// Finds the token in a text that a person saved. An error gives the reason in words, without the text.
+    /// Parses the contents of a token file. Error messages never include the contents.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut found = None;
         for (number, line) in (1..).zip(text.lines()) {
             if line.contains(CredentialKind::Secret.prefix()) {
                 return Err("contains a cluster secret, not a token: pass it with --secret-file".to_owned());
             }
-            // Some copy the line with the name of a variable in front of it.
+            // Allow a `NAME=` prefix, which users sometimes copy along with the token.
             let line = settings::trim_quotes_and_whitespace(line.split_once('=').map_or(line, |(_, value)| value));
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -84,13 +84,13 @@ impl AccessToken {
     }
 }
 
-/// Where a client has its token from. It is cheap to clone.
+/// The source of a client's access token. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct TokenSource(Arc<TokenSourceInner>);
 
 #[derive(Debug)]
 struct TokenSourceInner {
-    /// None: the token never changes.
+    /// `None` if the token never changes.
     file: Option<PathBuf>,
     last_token: Mutex<AccessToken>,
 }
@@ -102,8 +102,8 @@ impl From<AccessToken> for TokenSource {
 }
 
 impl TokenSource {
-    /// Takes the token from a file, and a new one once the file has another. An error gives the reason in words,
-    /// without the path.
+    /// Reads the token from a file and picks up later changes to it. The error message does not start with the path;
+    /// the caller adds it.
     pub fn of_file(path: &Path) -> Result<Self, String> {
         Ok(Self::following(path, AccessToken::parse(&settings::read_text(path)?)?))
     }
@@ -111,12 +111,13 @@ impl TokenSource {
     /// Like [`Self::of_file`], with the token that was already read from the file.
     #[must_use]
     pub fn following(path: &Path, token: AccessToken) -> Self {
-        // The program may go to another folder. What comes from a pipe comes once.
+        // Use an absolute path, because the working directory may change. A pipe can be read only once, so only regular
+        // files are reread.
         let file = std::path::absolute(path).ok().filter(|file| file.is_file());
         Self(Arc::new(TokenSourceInner { file, last_token: Mutex::new(token) }))
     }
 
-    /// Returns the token to use now. A file that is just being written, or that has gone, changes nothing.
+    /// Returns the current token. If the file is missing or partially written, returns the last valid one.
     #[must_use]
     pub fn now(&self) -> AccessToken {
         let read = self.0.file.as_ref().filter(|file| file.is_file()).map(|file| settings::read_text(file));

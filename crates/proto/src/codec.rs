@@ -1,4 +1,4 @@
-//! The Protocol Buffers codec for the messages of clients.
+//! The Protocol Buffers codec for the client API.
 
 use std::marker::PhantomData;
 
@@ -8,8 +8,8 @@ use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
-/// Does the same as `tonic_prost::ProstCodec`, but reads each message from one piece of memory. From tonic's buffer,
-/// each number would be taken out by itself, which makes up a third of the work.
+/// Like `tonic_prost::ProstCodec`, but decodes each message from a contiguous slice. Decoding directly from tonic's
+/// buffer reads each number separately, which accounts for a third of the work.
 #[derive(Debug, Clone)]
 pub struct SliceCodec<T, U>(PhantomData<(T, U)>);
 
@@ -38,7 +38,7 @@ where
     }
 }
 
-/// See [`SliceCodec`].
+/// The decoder of [`SliceCodec`].
 #[derive(Debug, Clone)]
 pub struct SliceDecoder<U>(PhantomData<U>);
 
@@ -48,7 +48,7 @@ impl<U: Message + Default> Decoder for SliceDecoder<U> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let length = buffer.remaining();
-        // This copies nothing if the message lies in one piece.
+        // This does not copy if the message is already contiguous.
         let message = U::decode(&buffer.copy_to_bytes(length)[..]);
         message.map(Some).map_err(|error| Status::internal(error.to_string()))
     }

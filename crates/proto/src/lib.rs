@@ -1,9 +1,9 @@
-//! The messages of Leasehold, generated from `proto/` by `src/bin/generate`.
+//! Leasehold's protobuf messages, generated from `proto/` by `src/bin/generate`.
 //!
-//! Clients use [`v1`], clients of Dapr use [`dapr`], and nodes use [`peer`] among themselves. Only [`codec`] has
-//! behaviour: it reads and writes the messages.
+//! Clients use [`v1`], Dapr clients use [`dapr`], and nodes use [`peer`] to communicate with each other. The only
+//! hand-written logic is [`codec`], which encodes and decodes the messages.
 
-/// Reads and writes the messages of clients.
+/// Encodes and decodes client API messages.
 pub mod codec;
 
 /// The client API, package `leasehold.v1`.
@@ -12,7 +12,7 @@ pub mod v1 {
     include!("generated/leasehold.v1.rs");
 }
 
-/// The locks of Dapr's runtime API, package `dapr.proto.runtime.v1`.
+/// The lock methods of the Dapr runtime API, package `dapr.proto.runtime.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod dapr {
     include!("generated/dapr.proto.runtime.v1.rs");
@@ -24,11 +24,11 @@ pub mod peer {
     include!("generated/leasehold.peer.v1.rs");
 }
 
-/// Names the cluster of a node in the header of its answer to `Connect`.
+/// The header of the `Connect` response that carries the node's cluster id.
 pub const CLUSTER_HEADER: &str = "leasehold-cluster-id";
 
 /// The encoded `FileDescriptorSet` of the client API, for server reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/leasehold.bin");
 
-/// The encoded `FileDescriptorSet` of the API for clients of Dapr.
+/// The encoded `FileDescriptorSet` of the Dapr API.
 pub const DAPR_FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/dapr.bin");

@@ -1,4 +1,4 @@
-//! The code that lies in `src/generated` is what the .proto files say.
+//! Checks that `src/generated` is up to date with the .proto files.
 
 use std::path::Path;
 

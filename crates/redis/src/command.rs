@@ -1,4 +1,4 @@
-//! Commands, and what they need to be evaluated.
+//! Parsed commands and their evaluation.
 
 mod connection;
 mod parse;
@@ -24,14 +24,13 @@ pub enum Command {
     Hello(Hello),
     /// `AUTH [user] password`.
     Auth {
-        /// None: the default user.
+        /// `None` for the default user.
         user: Option<Bytes>,
-        /// As it came.
         password: Bytes,
     },
-    /// `SELECT 0`, the only database that there is.
+    /// `SELECT 0`. Database 0 is the only one.
     Select,
-    /// `SELECT` of another number.
+    /// `SELECT` with a nonzero database number.
     SelectNonZero(i32),
     /// `PING [text]`.
     Ping(Option<Bytes>),
@@ -39,9 +38,9 @@ pub enum Command {
     Echo(Bytes),
     /// `CLIENT …`.
     Client(ClientCommand),
-    /// `INFO [section …]`, in lower case. Empty means all sections.
+    /// `INFO [section …]`, with the sections in lower case. An empty list means all sections.
     Info(Vec<String>),
-    /// `COMMAND`, `COMMAND DOCS|INFO|COUNT|LIST …`, with the reply from the table of commands.
+    /// `COMMAND` or `COMMAND DOCS|INFO|COUNT|LIST …`, with its reply already built from the command table.
     CommandTable(Reply),
     /// `QUIT`.
     Quit,
@@ -51,7 +50,7 @@ pub enum Command {
     Script(ScriptCommand),
     /// `EVAL body n keys… args…`.
     Eval {
-        /// The script.
+        /// The Lua source.
         body: Bytes,
         /// `KEYS`.
         keys: Vec<Bytes>,
@@ -60,14 +59,14 @@ pub enum Command {
     },
     /// `EVALSHA sha1 n keys… args…`.
     EvalSha {
-        /// Of the body.
+        /// The SHA-1 of the script body.
         sha1: Sha1,
         /// `KEYS`.
         keys: Vec<Bytes>,
         /// `ARGV`.
         args: Vec<Bytes>,
     },
-    /// A command that looks at keys or changes them.
+    /// A command that reads or modifies keys.
     Keys(KeyCommand),
     /// `MULTI`.
     Multi,
@@ -87,19 +86,19 @@ pub enum Command {
     Sentinel(SentinelCommand),
 }
 
-/// `SUBSCRIBE channel…` and its like.
+/// A `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` or `PUNSUBSCRIBE` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
-    /// Whether the subscriptions begin or end.
+    /// True to subscribe, false to unsubscribe.
     pub is_subscribe: bool,
     /// Whether the names are patterns.
     pub is_pattern: bool,
-    /// The names of channels. To end subscriptions, no name means all.
+    /// Channel names or patterns. When unsubscribing, an empty list means all.
     pub names: Vec<Bytes>,
 }
 
 impl Subscription {
-    /// The name of the command, in lower case.
+    /// Returns the command name in lower case.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match (self.is_subscribe, self.is_pattern) {
@@ -114,22 +113,21 @@ impl Subscription {
 /// `HELLO [2|3 [AUTH user password] [SETNAME name]]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
-    /// None: the protocol stays as it is.
+    /// `None` keeps the current protocol.
     pub protocol: Option<Protocol>,
     /// User and password.
     pub auth: Option<(Bytes, Bytes)>,
-    /// As with `CLIENT SETNAME`.
+    /// The connection name, as set by `CLIENT SETNAME`.
     pub name: Option<Bytes>,
 }
 
-/// `CLIENT …`. Names and values have at most [`ClientCommand::NAME_BYTES_MAX`] printable characters of ASCII.
+/// `CLIENT …`. Names and values are limited to [`ClientCommand::NAME_BYTES_MAX`] printable ASCII characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientCommand {
     /// `SETINFO lib-name|lib-ver value`.
     SetInfo {
-        /// Lower case.
+        /// The attribute name, in lower case.
         attribute: String,
-        /// As it came.
         value: Bytes,
     },
     /// `SETNAME`.
@@ -143,7 +141,7 @@ pub enum ClientCommand {
 }
 
 impl ClientCommand {
-    /// Longest name of a client or of its library, in bytes.
+    /// The maximum length of a client or library name, in bytes.
     pub const NAME_BYTES_MAX: usize = 256;
 }
 
@@ -158,19 +156,19 @@ pub enum ScriptCommand {
     Flush,
 }
 
-/// A command that looks at keys or changes them.
+/// A command that reads or modifies keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyCommand {
     name: &'static str,
     key_operation: KeyOperation,
-    /// Without repeats, in the order of their first mention.
+    /// The distinct keys, in order of first appearance.
     keys: Vec<Bytes>,
-    /// For each mention of a key, its index in `keys`.
+    /// For each key argument, its index in `keys`.
     key_indices: Vec<usize>,
 }
 
 impl Command {
-    /// The name in lower case, for counters and logs. There is a fixed set of names.
+    /// Returns the command name in lower case, for metrics and logs. The set of names is fixed.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -199,7 +197,7 @@ impl Command {
         }
     }
 
-    /// The keys that it names. A script may name one twice.
+    /// Returns the command's keys. A script's keys may contain duplicates.
     #[must_use]
     pub fn keys(&self) -> &[Bytes] {
         match self {
@@ -216,19 +214,19 @@ impl KeyCommand {
         Self { name, key_operation, keys, key_indices }
     }
 
-    /// Its distinct keys, in the order in which [`KeyCommand::evaluate`] needs the entries.
+    /// Returns the distinct keys, in the order in which [`KeyCommand::evaluate`] expects their entries.
     #[must_use]
     pub fn keys(&self) -> &[Bytes] {
         &self.keys
     }
 
-    /// Whether its reply tells values of keys, which are the owners of the locks.
+    /// Returns whether this is `GET` or `MGET`, whose replies contain key values, which are lock owners.
     #[must_use]
     pub fn returns_values(&self) -> bool {
         matches!(self.key_operation.operation, Operation::Get | Operation::Mget)
     }
 
-    /// Whether it has no effect, whatever the state of its keys.
+    /// Returns whether the command never has an effect, regardless of the state of its keys.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         use Operation::{Exists, Get, GetRange, Mget, Strlen, Ttl};
@@ -239,10 +237,10 @@ impl KeyCommand {
         &self.key_operation
     }
 
-    /// Evaluates the command for keys in these states.
+    /// Evaluates the command against the given key states.
     ///
     /// # Panics
-    /// If there are not as many entries as keys.
+    /// If the number of entries differs from the number of keys.
     pub fn evaluate(&self, entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), self.keys.len(), "one entry for each key");
         let mut keyspace = Keyspace::new(&self.keys, entries);
@@ -251,7 +249,7 @@ impl KeyCommand {
     }
 }
 
-/// The distinct keys, and for each mention its index among them.
+/// Returns the distinct keys and, for each input key, its index among them.
 pub(crate) fn dedup_keys(key_args: &[Bytes]) -> (Vec<Bytes>, Vec<usize>) {
     let mut indices = std::collections::HashMap::new();
     let mut keys = Vec::new();

@@ -2,56 +2,56 @@ use bytes::Bytes;
 
 use crate::Reply;
 
-/// What a command does, besides its reply. Its keys are indices among those of the command.
+/// The state change that a command requests. Keys are indices into the command's keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing.
+    /// No change.
     None,
-    /// Takes the locks of keys that are [`crate::Entry::Absent`], all or none.
+    /// Atomically acquires the locks of keys that are [`crate::Entry::Absent`].
     Acquire {
-        /// Distinct, at least one.
+        /// Distinct and non-empty.
         keys: Vec<usize>,
         /// The owner.
         value: Bytes,
-        /// None: the lock gets no time to live, which needs a policy.
+        /// `None` requests a lock without a TTL, which a policy must allow.
         ttl_ms: Option<u64>,
     },
-    /// Sets the time left of keys that are [`crate::Entry::Held`] to exactly this time, all or none.
+    /// Atomically sets the remaining TTL of keys that are [`crate::Entry::Held`].
     Extend {
-        /// Distinct, at least one.
+        /// Distinct and non-empty.
         keys: Vec<usize>,
-        /// From now on, at least 1. [`Effect::INFINITE_TTL_MS`]: the keys lose their time to live, which needs a policy.
+        /// The new TTL, at least 1. [`Effect::INFINITE_TTL_MS`] removes the TTL, which a policy must allow.
         ttl_ms: u64,
-        /// Keys whose time may become shorter although their owner was not compared. That needs a policy.
+        /// Keys whose TTL may be shortened without an owner check, which a policy must allow.
         unchecked_keys: Vec<usize>,
     },
-    /// Releases keys that are [`crate::Entry::Held`], all or none.
+    /// Atomically releases keys that are [`crate::Entry::Held`].
     Release {
-        /// Distinct, at least one.
+        /// Distinct and non-empty.
         keys: Vec<usize>,
-        /// Keys whose owner was not compared. That needs a policy.
+        /// Keys that are released without an owner check, which a policy must allow.
         unchecked_keys: Vec<usize>,
     },
 }
 
 impl Effect {
-    /// Longer than any time that a command can set.
+    /// A sentinel for "no TTL", greater than any TTL that a command can set.
     pub const INFINITE_TTL_MS: u64 = u64::MAX;
 }
 
-/// The result of an evaluation.
+/// The result of evaluating a command, script or transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evaluation {
-    /// What the client is told once the effect is carried out.
+    /// The reply to send once the effect has been applied.
     pub reply: Reply,
-    /// At most one.
     pub effect: Effect,
-    /// Ascending indices of the keys whose entries made a difference.
+    /// The indices of the keys that the result depends on, in ascending order.
     ///
-    /// If all of them are keys of the effect, and `ttl_observed` is false, the command of the effect verifies all that
-    /// the evaluation relied on: free locks by granting them, held locks because their tokens are current.
+    /// If they are all keys of the effect and `ttl_observed` is false, applying the effect validates everything that
+    /// the evaluation relied on: free locks by granting them, and held locks by checking that their fencing tokens are
+    /// current.
     pub observed_keys: Vec<usize>,
-    /// Whether the time left of a key made a difference.
+    /// Whether the result depends on the remaining TTL of any key.
     pub ttl_observed: bool,
 }
 
@@ -71,14 +71,14 @@ impl Evaluation {
     }
 }
 
-/// A command or script that was understood and refused, and had no effect.
+/// The rejection of a command or script, which therefore had no effect.
 ///
-/// The refusal may depend on the entries. So look again with a read barrier before you tell the client.
+/// A rejection may depend on the entries, so the caller must reread them behind a read barrier before replying.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CommandRejection {
-    /// A word for a counter: `not_understood`, `changes_owner`, `mixed_effects`, `undeclared_key`, `steps`, …
+    /// A metric label: `not_understood`, `changes_owner`, `mixed_effects`, `undeclared_key`, `steps`, …
     pub kind: &'static str,
-    /// The text of the error reply, which begins with its code ("ERR …").
+    /// The error reply, starting with its code ("ERR …").
     pub message: String,
 }

@@ -3,17 +3,15 @@ use bytes::Bytes;
 /// The state of a key when a command is evaluated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    /// The lock is free. To Redis, there is no such key.
+    /// The lock is free. Redis clients see no such key.
     Absent,
-    /// The lock has one exclusive holder. To Redis, the key is a string with a time to live.
+    /// The lock has one exclusive holder. Redis clients see a string with a TTL.
     Held(HeldKey),
-    /// The lock is in its lock-delay. To Redis, the key exists with an owner that no client has. It cannot be taken,
-    /// changed or deleted.
-    InLockDelay {
-        /// Milliseconds left.
-        remaining_ms: u64,
-    },
-    /// The lock is held shared or in permits, which Redis does not have. To Redis, the key exists and is no string.
+    /// The lock is in its lock delay. Redis clients see a key with a placeholder owner, which cannot be acquired,
+    /// modified or deleted.
+    InLockDelay { remaining_ms: u64 },
+    /// The lock is held in shared mode or as a semaphore, which Redis cannot represent. Redis clients see a key of a
+    /// non-string type.
     OtherMode,
 }
 
@@ -22,6 +20,6 @@ pub enum Entry {
 pub struct HeldKey {
     /// The owner, which is the value of the key.
     pub owner: Bytes,
-    /// Milliseconds left of its time to live.
+    /// The remaining TTL.
     pub remaining_ms: u64,
 }

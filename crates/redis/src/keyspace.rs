@@ -1,11 +1,11 @@
-//! The keys of one command, script or transaction, and what it has done to them so far.
+//! The keys of one command, script or transaction, with their pending changes.
 //!
-//! Plain commands and scripts use the same keyspace. Each operation sees the changes of those before it, and all
-//! changes together become one effect, or are refused. An effect has only keys that were looked at, and whose state
-//! allows it.
+//! Plain commands and scripts use the same keyspace. Each operation sees the changes of earlier ones, and at the end
+//! all changes are either combined into one effect or rejected. An effect includes only keys that were observed and
+//! whose state allows it.
 //!
-//! The keyspace also notes which keys made a difference, and whose owners were compared with something that the client
-//! sent. The policies for unchecked releases need that.
+//! The keyspace also records which keys the result depends on, and which owners were compared with a client-supplied
+//! value. The policies for unchecked releases rely on this.
 
 mod combine;
 mod reads;
@@ -15,29 +15,29 @@ use bytes::Bytes;
 
 use crate::{CommandRejection, Entry, Reply, operation::Operation, text::printable};
 
-/// The value of a key whose lock is in its lock-delay. No client has this owner.
+/// The placeholder value of a key whose lock is in its lock delay. No client has this owner.
 static LOCK_DELAY_OWNER: Bytes = Bytes::from_static(b"leasehold:lock-delay");
 
-/// See the module. Keys are named by their index.
+/// The keys that an evaluation operates on, addressed by index.
 #[derive(Debug)]
 pub(crate) struct Keyspace<'a> {
     slots: Vec<KeySlot<'a>>,
     ttl_observed: bool,
 }
 
-/// A key: its state before, and what was done to it.
+/// A key's initial state and pending change.
 #[derive(Debug)]
 struct KeySlot<'a> {
     key: &'a Bytes,
     entry: &'a Entry,
-    /// Its state made a difference.
+    /// Whether the result depends on this key's state.
     observed: bool,
-    /// Its owner was compared with something that the client sent, and is the same.
+    /// Whether the owner was compared with a client-supplied value and matched.
     owner_checked: bool,
     change: Change,
 }
 
-/// What was done to a key.
+/// A pending change to a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Change {
     Unchanged,
@@ -48,7 +48,7 @@ enum Change {
     },
     /// The key was held.
     Extended {
-        /// None: for ever.
+        /// `None` removes the TTL.
         ttl_ms: Option<u64>,
         unchecked: bool,
     },
@@ -58,28 +58,28 @@ enum Change {
     },
 }
 
-/// What the next operation sees of a key.
+/// A key as the next operation sees it, including any pending change.
 #[derive(Debug)]
 enum KeyView<'v> {
     Absent,
     String {
         owner: &'v Bytes,
-        /// None: for ever.
+        /// `None` if the key has no TTL.
         remaining_ms: Option<u64>,
     },
     WrongType,
 }
 
 impl<'a> Keyspace<'a> {
-    /// One entry for each key.
+    /// Creates a keyspace. `entries` must have one element per key.
     pub(crate) fn new(keys: &'a [Bytes], entries: &'a [Entry]) -> Self {
         let slot =
             |(key, entry)| KeySlot { key, entry, observed: false, owner_checked: false, change: Change::Unchanged };
         Self { slots: keys.iter().zip(entries).map(slot).collect(), ttl_observed: false }
     }
 
-    /// Carries out an operation in the keyspace. `from_client`: the client sent all arguments, and none of them was
-    /// read from a key.
+    /// Executes an operation. `from_client` means that all arguments were supplied by the client and none was read from
+    /// a key.
     pub(crate) fn execute(
         &mut self,
         operation: &Operation,
@@ -112,12 +112,12 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Notes that the owner of a key was compared with something that the client sent, and is the same.
+    /// Records that the key's owner was compared with a client-supplied value and matched.
     pub(crate) fn mark_owner_checked(&mut self, key: usize) {
         self.slots[key].owner_checked = true;
     }
 
-    /// Looks at a key, and notes that its state makes a difference.
+    /// Returns the key's current view and records that the result depends on it.
     fn observe(&mut self, key: usize) -> KeyView<'_> {
         let slot = &mut self.slots[key];
         slot.observed = true;
@@ -141,7 +141,7 @@ impl KeySlot<'_> {
         }
     }
 
-    /// A refusal because of this key.
+    /// Returns a rejection whose message names this key.
     fn rejection(&self, kind: &'static str, text: &str) -> CommandRejection {
         CommandRejection { kind, message: format!("ERR the lock '{}' {text}", printable(self.key)) }
     }

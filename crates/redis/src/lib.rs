@@ -1,16 +1,16 @@
-//! The part of Redis that lock libraries use: frames, commands, and the small Lua programs that they send as scripts.
+//! The subset of Redis that lock libraries use: the wire protocol, commands, and small Lua scripts.
 //!
-//! This crate knows no node, no clock and no socket. It says what a command means:
+//! This crate has no access to nodes, clocks or sockets. It only defines what a command means:
 //!
-//! 1. [`Decoder`] takes requests off the bytes of a connection, and [`parse`] makes a [`Command`] of each.
-//! 2. [`KeyCommand::evaluate`] gets the state of each key ([`Entry`]), and returns the reply and one [`Effect`].
-//!    [`Script`] and [`Transaction`] do the same for many commands.
-//! 3. The caller carries the effect out with one replicated command. If the keys have changed since it looked at them,
-//!    it looks again and evaluates again. So nothing is ever half done.
+//! 1. [`Decoder`] extracts requests from a connection's bytes, and [`parse`] turns each into a [`Command`].
+//! 2. [`KeyCommand::evaluate`] takes the state of each key ([`Entry`]) and returns the reply and one [`Effect`].
+//!    [`Script`] and [`Transaction`] do the same for a sequence of commands.
+//! 3. The caller applies the effect with one replicated command. If the keys have changed since it read them, it
+//!    rereads them and evaluates again, so an effect is never partially applied.
 //!
-//! The tests of this crate and `tests/fuzz` check it alone. `tests/tests/clients/redis_differential.rs` compares its
-//! replies with those of a real redis-server, byte for byte, and `differential/known_differences.rs` beside it lists all
-//! intended differences.
+//! This crate's tests and `tests/fuzz` test it in isolation. `tests/tests/clients/redis_differential.rs` compares its
+//! replies byte for byte with those of a real redis-server, and `differential/intended.rs` next to it lists all
+//! intentional differences.
 
 mod command;
 mod effect;

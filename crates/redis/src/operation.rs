@@ -1,4 +1,4 @@
-//! Parsed commands about keys. Clients send them, and scripts call them.
+//! Parsed key commands, whether sent by a client or called from a script.
 
 use bytes::Bytes;
 
@@ -7,20 +7,20 @@ use crate::{
     text::{printable, printable_lowercase},
 };
 
-/// The longest time to live, in milliseconds. The end of a longer one would not fit into 64 bits.
+/// The maximum TTL. The expiry time of a longer one would overflow 64 bits.
 const TTL_MS_MAX: i64 = i64::MAX - (1 << 42);
 
 const MS_PER_SECOND: i64 = 1000;
 
-/// A command about keys.
+/// An operation and the keys that it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeyOperation {
     pub(crate) operation: Operation,
-    /// In the order of the arguments, with repeats.
+    /// The keys in argument order, including duplicates.
     pub(crate) keys: Vec<Bytes>,
 }
 
-/// What is done with the keys.
+/// A key command without its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
     Get,
@@ -37,7 +37,7 @@ pub(crate) enum Operation {
     },
     Set(SetArgs),
     Setnx(Bytes),
-    /// One value for each key.
+    /// `MSET` and `MSETNX`, with one value per key.
     Mset {
         values: Vec<Bytes>,
         only_if_all_absent: bool,
@@ -52,7 +52,7 @@ pub(crate) enum Operation {
         condition: ExpireCondition,
     },
     Persist,
-    /// `PUBLISH`, which reaches no subscriber. Nodes tell those what they need to know.
+    /// `PUBLISH`, which is a no-op. Nodes notify subscribers of lock releases themselves.
     Publish,
 }
 
@@ -62,21 +62,21 @@ pub(crate) struct SetArgs {
     pub(crate) value: Bytes,
     pub(crate) condition: SetCondition,
     pub(crate) ttl_ms: Option<u64>,
-    /// `GET`: the reply is the earlier value of the key.
+    /// The `GET` option.
     pub(crate) returns_previous: bool,
 }
 
-/// `NX`, `XX` or `IFEQ` of `SET`.
+/// The `NX`, `XX` or `IFEQ` option of `SET`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SetCondition {
     Always,
     IfAbsent,
     IfPresent,
-    /// The key has this value.
+    /// The key must have this value.
     IfEqual(Bytes),
 }
 
-/// `NX`, `XX`, `GT` and `LT` of `EXPIRE`.
+/// The `NX`, `XX`, `GT` and `LT` options of `EXPIRE`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ExpireCondition {
     pub(crate) if_no_ttl: bool,
@@ -85,12 +85,11 @@ pub(crate) struct ExpireCondition {
     pub(crate) if_shorter: bool,
 }
 
-/// What is wrong with the arguments of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ArgumentError {
-    /// Redis would refuse the command too, with this text after `ERR`.
+    /// Redis would also reject the command, with this text after `ERR`.
     Invalid(String),
-    /// Redis would carry the command out, and it is refused here.
+    /// Redis would accept the command, but Leasehold does not support it.
     Unsupported(String),
 }
 
@@ -99,7 +98,7 @@ impl ArgumentError {
         Self::Invalid(text.into())
     }
 
-    /// The text of the error reply.
+    /// Returns the text of the error reply.
     pub(crate) fn into_message(self) -> String {
         match self {
             Self::Invalid(text) | Self::Unsupported(text) => format!("ERR {text}"),
@@ -107,13 +106,12 @@ impl ArgumentError {
     }
 }
 
-/// A number among the words of a command.
 pub(crate) fn parse_integer(word: &[u8]) -> Result<i64, ArgumentError> {
     parse_canonical_integer(word).ok_or_else(|| ArgumentError::invalid("value is not an integer or out of range"))
 }
 
 impl KeyOperation {
-    /// Parses the arguments of the command `name`. Their number must fit the table of commands.
+    /// Parses the arguments of the command `name`. The caller must have checked the arity against the command table.
     pub(crate) fn parse(name: &str, args: &[Bytes]) -> Result<Self, ArgumentError> {
         let too_few = || ArgumentError::Invalid(format!("wrong number of arguments for '{name}' command"));
         let (first, rest) = args.split_first().ok_or_else(too_few)?;
@@ -182,7 +180,7 @@ fn parse_set(value: &Bytes, mut options: &[Bytes]) -> Result<SetArgs, ArgumentEr
                     "syntax error: the SET option {name} is not supported; set the TTL with EX or PX"
                 )));
             }
-            // IFNE, IFDEQ and IFDNE end here, too. Libraries use their scripts instead if they read exactly this error.
+            // This includes IFNE, IFDEQ and IFDNE. Libraries fall back to their scripts on exactly this error.
             _ => return Err(syntax_error()),
         }
     }
@@ -190,7 +188,7 @@ fn parse_set(value: &Bytes, mut options: &[Bytes]) -> Result<SetArgs, ArgumentEr
     Ok(SetArgs { value: value.clone(), condition, ttl_ms, returns_previous })
 }
 
-/// `SETEX` and `PSETEX`: a `SET` with only a time.
+/// Builds the `SET` that is equivalent to `SETEX` or `PSETEX`.
 fn set_with_ttl(value: &Bytes, ttl_ms: u64) -> Operation {
     Operation::Set(SetArgs {
         value: value.clone(),
@@ -221,7 +219,7 @@ fn parse_expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation,
     Ok(Operation::Expire { ms: to_checked_ms(name, parse_integer(time)?, unit_ms)?, condition })
 }
 
-/// The time to live that the command `name` sets: at least 1.
+/// Parses the TTL argument of the command `name` into milliseconds. The TTL must be positive.
 fn parse_ttl_ms(name: &str, number: &[u8], unit_ms: i64) -> Result<u64, ArgumentError> {
     let ms = to_checked_ms(name, parse_integer(number)?, unit_ms)?;
     u64::try_from(ms).ok().filter(|ms| *ms > 0).ok_or_else(|| invalid_expire_time(name))

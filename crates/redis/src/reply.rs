@@ -1,62 +1,59 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The protocol of a connection.
+/// The RESP version of a connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// The protocol of every new connection.
+    /// The default for new connections.
     #[default]
     Resp2,
-    /// After `HELLO 3`.
+    /// Selected by `HELLO 3`.
     Resp3,
 }
 
-/// A reply, for both protocols.
+/// A reply that can be encoded in either RESP version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// A null.
     Nil,
-    /// A null in place of an array, which differs in RESP2.
+    /// A null array, which RESP2 encodes differently from a null string.
     NilArray,
-    /// `+OK`. Line breaks become spaces on the wire.
+    /// A simple string, such as `+OK`. Line breaks are encoded as spaces.
     Status(String),
-    /// An error, which begins with its code, as in `ERR …`. Line breaks become spaces on the wire.
+    /// An error that starts with its code, as in `ERR …`. Line breaks are encoded as spaces.
     Error(String),
-    /// A number.
     Integer(i64),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Bytes),
-    /// Several.
     Array(Vec<Reply>),
-    /// Pairs: a flat array in RESP2.
+    /// A map, encoded as a flat array in RESP2.
     Map(Vec<(Reply, Reply)>),
-    /// A message for a subscriber: an array in RESP2.
+    /// A message for a subscriber, encoded as an array in RESP2.
     Push(Vec<Reply>),
     /// Several replies to one command.
     Multiple(Vec<Reply>),
 }
 
 impl Reply {
-    /// `+OK`.
+    /// Returns `+OK`.
     #[must_use]
     pub fn ok() -> Self {
         Self::Status("OK".into())
     }
 
-    /// A text as a bulk string.
+    /// Returns `text` as a bulk string.
     #[must_use]
     pub fn text(text: impl Into<String>) -> Self {
         Self::Bulk(Bytes::from(text.into()))
     }
 
-    /// `ERR` and a text.
+    /// Returns an error with the code `ERR`.
     pub(crate) fn err(text: impl std::fmt::Display) -> Self {
         Self::Error(format!("ERR {text}"))
     }
 
-    /// Appends the bytes of the reply.
+    /// Appends the encoded reply to `out`.
     ///
-    /// The library that decodes requests could encode, too. But it may fail, and its maps are in the order of their
-    /// hashes.
+    /// The library that decodes requests also has an encoder, but that one is fallible and emits maps in hash order.
     pub fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {
             Self::Nil if protocol == Protocol::Resp2 => out.put_slice(b"$-1\r\n"),
@@ -99,7 +96,8 @@ fn write_header(type_byte: u8, number: impl std::fmt::Display, out: &mut BytesMu
     out.put_slice(b"\r\n");
 }
 
-/// Writes a line without line breaks in its text. With one, a client could forge replies for another.
+/// Writes `text` as one line, replacing line breaks with spaces. Otherwise, one client could inject forged replies into
+/// another's connection.
 fn write_line(type_byte: u8, text: &str, out: &mut BytesMut) {
     out.put_u8(type_byte);
     out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));

@@ -1,4 +1,4 @@
-//! Decodes requests: arrays of bulk strings, or inline commands as people type them.
+//! Decodes requests, which are arrays of bulk strings or inline commands.
 
 mod inline;
 
@@ -6,37 +6,37 @@ use bytes::{Buf, Bytes, BytesMut};
 pub(crate) use inline::hex_digit_value;
 use redis_protocol::resp2::{decode::decode_bytes_mut, types::BytesFrame};
 
-/// A request: the name of a command and its arguments. Never empty.
+/// A command name and its arguments. Never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// The name and the arguments. They share the buffer that they were read into, so copy what you keep.
+    /// The name and the arguments. They reference the read buffer, so copy any that are retained.
     pub words: Vec<Bytes>,
 }
 
 impl Request {
-    /// A copy of the request, which does not keep the buffer that it was read into.
+    /// Returns a copy that does not reference the read buffer.
     #[must_use]
     pub fn deep_copy(&self) -> Self {
         Self { words: self.words.iter().map(|word| Bytes::copy_from_slice(word)).collect() }
     }
 }
 
-/// Takes requests off the bytes of a connection.
+/// Incrementally decodes requests from a connection's bytes.
 ///
-/// It remembers how far it has looked, so that bytes that trickle in are looked at once. So between two calls, only
-/// append to its buffer.
+/// The decoder remembers how far it has scanned, so bytes that arrive in small pieces are scanned only once. Between
+/// calls, the caller must only append to the buffer.
 #[derive(Debug, Default)]
 pub struct Decoder {
     progress: ScanProgress,
-    /// The client did not log in yet, and gets only as much memory as that needs.
+    /// Whether the smaller limits for unauthenticated clients apply.
     is_unauthenticated: bool,
 }
 
-/// The bytes are no request. The connection is closed after the reply.
+/// An error for input that is not a valid request. The connection is closed after the error reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("ERR Protocol error: {problem}")]
 pub struct ProtocolError {
-    /// What is wrong, with the limit.
+    /// A description of the problem, including the limit if one was exceeded.
     pub problem: String,
 }
 
@@ -46,54 +46,53 @@ impl ProtocolError {
     }
 }
 
-/// How far the request at the front of the buffer has been looked at.
+/// How much of the first request in the buffer has been scanned.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum ScanProgress {
-    /// Nothing of it.
     #[default]
     NotStarted,
-    /// So many bytes of an inline command, without the end of its line.
+    /// This many bytes of an inline command, with no line break yet.
     Inline(usize),
-    /// The header of an array, and its words before the byte `at`.
+    /// The array header and the words before `offset`.
     Array { words_left: usize, offset: usize },
 }
 
-/// What is at the front of the buffer.
+/// The result of scanning the first request in the buffer.
 enum FrameStatus {
-    /// A request whose end did not come yet.
+    /// More bytes are needed.
     Incomplete(ScanProgress),
-    /// So many bytes without a word: an empty line or array.
+    /// An empty array of this many bytes.
     Empty(usize),
-    /// A request of so many bytes.
+    /// A complete request of this many bytes.
     Complete(usize),
 }
 
 impl Decoder {
-    /// The most bytes of a request. So this is also the most that is kept of an incomplete one.
+    /// The maximum request size, which also bounds how much of an incomplete request is buffered.
     pub const REQUEST_BYTES_MAX: usize = 1 << 20;
-    /// The most words of a request.
+    /// The maximum number of words in a request.
     pub const WORDS_MAX: usize = 1024;
-    /// The longest word of a request, in bytes.
+    /// The maximum length of a word.
     pub const WORD_BYTES_MAX: usize = 512 * 1024;
-    /// The longest inline command, in bytes.
+    /// The maximum length of an inline command.
     pub const INLINE_BYTES_MAX: usize = 64 * 1024;
-    /// The most words of a request before the client has logged in. Lettuce subscribes to 13 channels of Sentinel.
+    /// The maximum number of words in a request before authentication. Lettuce subscribes to 13 Sentinel channels.
     pub const UNAUTHENTICATED_WORDS_MAX: usize = 16;
-    /// The longest word of a request before the client has logged in, in bytes, as in Redis.
+    /// The maximum length of a word before authentication, as in Redis.
     pub const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 * 1024;
-    /// The most bytes of a request before the client has logged in.
+    /// The maximum request size before authentication.
     pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 32 * 1024;
-    /// The longest line that declares a length, in bytes. A sign, 19 digits and the line break fit.
+    /// The maximum size of a length line, which is enough for a sign, 19 digits and CRLF.
     const LENGTH_LINE_BYTES_MAX: usize = 32;
 
-    /// Sets whether the client must log in first. Until it has, its requests get little memory.
+    /// Sets whether the client has yet to authenticate. Until it does, smaller request limits apply.
     pub fn set_unauthenticated(&mut self, is_unauthenticated: bool) {
         self.is_unauthenticated = is_unauthenticated;
     }
 
-    /// Takes the next complete request off `buffer`. None: more bytes are needed.
+    /// Removes the next complete request from `buffer`. Returns `None` if more bytes are needed.
     ///
-    /// Refuses a request as soon as it declares a length beyond a bound, before the bytes have come.
+    /// A request is rejected as soon as it declares a length over the limit, before the data arrives.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Result<Option<Request>, ProtocolError> {
         loop {
             let Some(first) = buffer.first() else { return Ok(None) };
@@ -118,7 +117,7 @@ impl Decoder {
         }
     }
 
-    /// Looks for the end of an array, and checks each declared length.
+    /// Scans for the end of an array, validating each declared length.
     fn scan_array(&self, buffer: &[u8]) -> Result<FrameStatus, ProtocolError> {
         let (mut words_left, mut offset) = match self.progress {
             ScanProgress::Array { words_left, offset } => (words_left, offset),
@@ -126,7 +125,7 @@ impl Decoder {
                 let Some((count, after)) = Self::parse_length(buffer, 1, "multibulk length", "mbulk")? else {
                     return Ok(FrameStatus::Incomplete(ScanProgress::NotStarted));
                 };
-                // Redis ignores an array without words.
+                // Redis ignores null and empty arrays.
                 let Ok(count) = usize::try_from(count) else { return Ok(FrameStatus::Empty(after)) };
                 match count {
                     0 => return Ok(FrameStatus::Empty(after)),
@@ -179,8 +178,8 @@ impl Decoder {
         Ok(FrameStatus::Complete(offset))
     }
 
-    /// The number in the line that begins at `from`, and where the next line begins. None: the end of the line did not
-    /// come yet.
+    /// Parses the number on the line that starts at `from`, and returns it with the offset of the next line. Returns
+    /// `None` if the line is incomplete.
     fn parse_length(
         buffer: &[u8],
         from: usize,
@@ -200,7 +199,7 @@ impl Decoder {
         Ok(Some((number, from + digits + 2)))
     }
 
-    /// Takes the array at the front, which is complete and within all bounds.
+    /// Removes the first array from `buffer`. The array must be complete and within all limits.
     fn take_array(buffer: &mut BytesMut) -> Result<Request, ProtocolError> {
         let not_an_array = || ProtocolError::new("not an array of bulk strings");
         let (frame, _, _) = decode_bytes_mut(buffer).map_err(|_| not_an_array())?.ok_or_else(not_an_array)?;
@@ -213,7 +212,7 @@ impl Decoder {
         Ok(Request { words })
     }
 
-    /// Looks for the end of an inline command.
+    /// Scans for the end of an inline command.
     fn scan_inline(&self, buffer: &[u8]) -> Result<FrameStatus, ProtocolError> {
         let from = if let ScanProgress::Inline(progress) = self.progress { progress } else { 0 };
         let end = buffer[from..].iter().position(|byte| *byte == b'\n').map(|offset| from + offset + 1);
@@ -225,7 +224,7 @@ impl Decoder {
         Ok(end.map_or(FrameStatus::Incomplete(ScanProgress::Inline(buffer.len())), FrameStatus::Complete))
     }
 
-    /// For tests: decodes bytes that come in pieces. Returns all requests, and the error at the end, if any.
+    /// Test helper that decodes input split into chunks. Returns all requests and the final error, if any.
     #[doc(hidden)]
     pub fn decode_chunks<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Request>, Option<String>) {
         let (mut decoder, mut buffer, mut requests) = (Self::default(), BytesMut::new(), Vec::new());
@@ -244,9 +243,9 @@ impl Decoder {
     }
 }
 
-/// Reads a number only as Redis writes it: without a plus sign or leading zeros.
+/// Parses an integer in Redis's canonical form, with no plus sign or leading zeros.
 pub(crate) fn parse_canonical_integer(text: &[u8]) -> Option<i64> {
-    /// A sign and the digits of the greatest number.
+    /// A sign and the 19 digits of an `i64`.
     const DIGITS_MAX: usize = 20;
     if text.len() > DIGITS_MAX {
         return None;

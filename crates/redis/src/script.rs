@@ -1,13 +1,13 @@
-//! Scripts: the small Lua programs that lock libraries send.
+//! The small Lua scripts that lock libraries send.
 //!
-//! A script is run by a small interpreter. Its calls read the entries of the keys and write to the [`Keyspace`]. At the
-//! end, all that it wrote is one effect, or it is refused and nothing happens.
+//! A small interpreter runs each script. Its Redis calls read the keys' entries and write to the [`Keyspace`]. At the
+//! end, all writes are combined into one effect, or the script is rejected and nothing changes.
 //!
-//! Two other ways would not do:
+//! Two alternatives were ruled out:
 //!
-//! - **A Lua library** would run more scripts. But it could not say what a script means for the locks, and could not
-//!   bound its depth.
-//! - **Known checksums** would break with each release of a client.
+//! - **A Lua library** would run more scripts, but could not determine what a script means for the locks, or bound its
+//!   depth.
+//! - **Recognizing scripts by checksum** would break with every client release.
 
 mod ast;
 mod interpreter;
@@ -27,12 +27,12 @@ pub(crate) use self::interpreter::RunOutcome;
 use self::{ast::Function, interpreter::Invocation, lexer::ParseError};
 use crate::{CommandRejection, Entry, Evaluation, keyspace::Keyspace, request::hex_digit_value};
 
-/// The SHA-1 of a script's body, which is its name. Shown as 40 hexadecimal digits in lower case.
+/// The SHA-1 of a script's body, which identifies the script. Displayed as 40 lowercase hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Sha1(pub [u8; 20]);
 
 impl Sha1 {
-    /// Reads 40 hexadecimal digits, in either case.
+    /// Parses 40 hex digits, ignoring case.
     #[must_use]
     pub fn from_hex(digits: &[u8]) -> Option<Self> {
         let mut bytes = [0; 20];
@@ -52,7 +52,7 @@ impl fmt::Display for Sha1 {
     }
 }
 
-/// The name of a body.
+/// Returns the SHA-1 of a script body.
 #[must_use]
 pub fn sha1(body: &[u8]) -> Sha1 {
     Sha1(sha1::Sha1::digest(body).into())
@@ -66,10 +66,11 @@ pub struct Script {
 }
 
 impl Script {
-    /// The longest body, in bytes.
+    /// The maximum size of a script body.
     pub const BYTES_MAX: usize = 16 * 1024;
 
-    /// Parses a body. Refuses what is not in the subset, and names the SHA-1, the line and the word.
+    /// Parses a script body. Anything outside the supported Lua subset is rejected with an error that names the SHA-1,
+    /// the line and the offending token.
     pub fn parse(body: &[u8]) -> Result<Self, CommandRejection> {
         let sha1 = sha1(body);
         if body.len() > Self::BYTES_MAX {
@@ -82,22 +83,22 @@ impl Script {
         }
     }
 
-    /// The name of its body.
+    /// Returns the SHA-1 that identifies the script.
     #[must_use]
     pub fn sha1(&self) -> Sha1 {
         self.sha1
     }
 
-    /// Runs the script for keys in these states, within bounds on steps, memory and depth. `entries` are in the order
-    /// of `keys`. A key that is named twice has two equal entries.
+    /// Runs the script against the given key states, with limits on steps, memory and depth. `entries` must be in the
+    /// order of `keys`, and duplicate keys must have equal entries.
     ///
     /// # Panics
-    /// If there are not as many entries as keys.
+    /// If the number of entries differs from the number of keys.
     pub fn evaluate(&self, keys: &[Bytes], args: &[Bytes], entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
         self.evaluate_with_budget(keys, args, entries, Budget::default())
     }
 
-    /// The same as [`Self::evaluate`], within another budget.
+    /// Like [`Self::evaluate`], but with an explicit budget.
     pub fn evaluate_with_budget(
         &self,
         keys: &[Bytes],
@@ -109,7 +110,7 @@ impl Script {
         interpreter::run(Invocation { sha1: self.sha1, main: &self.main, keys, args }, entries, budget)
     }
 
-    /// Runs the script as a part of a transaction, over keys that earlier commands may have changed.
+    /// Runs the script as part of a transaction, on keys that earlier commands may have changed.
     pub(crate) fn run_in_keyspace<'a>(
         &self,
         keyspace: Keyspace<'a>,

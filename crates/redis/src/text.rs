@@ -1,9 +1,9 @@
-//! Texts of clients in messages: bounded, and safe to print.
+//! Makes client-supplied text safe to include in messages.
 
-/// A message shows at most so many bytes of a word.
+/// The maximum number of bytes of a word that a message includes.
 const DISPLAYED_BYTES_MAX: usize = 128;
 
-/// A word as a message shows it: printable, and cut if it is long.
+/// Truncates a word and replaces non-printable bytes with `?`.
 pub(crate) fn printable(word: &[u8]) -> String {
     let truncated = &word[..word.len().min(DISPLAYED_BYTES_MAX)];
     truncated
@@ -12,7 +12,8 @@ pub(crate) fn printable(word: &[u8]) -> String {
         .collect()
 }
 
-/// A word in lower case. A long word is cut, because it is longer than any known name.
+/// Like `printable`, but in lower case. Truncation does not affect matching, because all known names are shorter than
+/// the limit.
 pub(crate) fn printable_lowercase(word: &[u8]) -> String {
     printable(word).to_ascii_lowercase()
 }

@@ -11,22 +11,22 @@ use crate::{
     script::{Budget, RunOutcome},
 };
 
-/// Commands and scripts that are evaluated in order, over one keyspace, with one effect.
+/// Commands and scripts that are evaluated in order on one keyspace and produce one effect.
 ///
-/// A transaction is carried out as a whole or not at all. If one command fails, its error is the reply to all of them.
-/// Redis would carry out the others.
+/// A transaction is all or nothing. If a command fails, its error becomes the reply to the whole transaction, whereas
+/// Redis would still execute the other commands.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// Without repeats.
+    /// The distinct keys.
     keys: Vec<Bytes>,
     key_indices: HashMap<Bytes, usize>,
     steps: Vec<Step>,
 }
 
-/// One command. Its keys are indices among those of the transaction.
+/// A queued command. Key indices refer to the transaction's keys.
 #[derive(Debug)]
 enum Step {
-    /// A command without keys, and its reply.
+    /// A command without keys, whose reply is already known.
     FixedReply(Reply),
     Command {
         operation: Operation,
@@ -41,25 +41,25 @@ enum Step {
 }
 
 impl Transaction {
-    /// Adds a command whose reply is known.
+    /// Adds a command whose reply is already known.
     pub fn add_reply(&mut self, reply: Reply) {
         self.steps.push(Step::FixedReply(reply));
     }
 
-    /// Adds a command over keys.
+    /// Adds a key command.
     pub fn add_command(&mut self, command: &KeyCommand) {
         let call = command.key_operation();
         let keys = call.keys.iter().map(|key| self.add_key(key)).collect();
         self.steps.push(Step::Command { operation: call.operation.clone(), keys });
     }
 
-    /// Adds a call of a script.
+    /// Adds a script invocation.
     pub fn add_script(&mut self, script: Script, keys: Vec<Bytes>, args: Vec<Bytes>) {
         let key_indices = keys.iter().map(|key| (key.clone(), self.add_key(key))).collect();
         self.steps.push(Step::Script { script, keys, args, key_indices });
     }
 
-    /// Adds a key. Returns its index in [`Transaction::keys`].
+    /// Adds a key if it is new, and returns its index in [`Transaction::keys`].
     pub fn add_key(&mut self, key: &Bytes) -> usize {
         if let Some(index) = self.key_indices.get(key) {
             return *index;
@@ -70,22 +70,22 @@ impl Transaction {
         index
     }
 
-    /// Its distinct keys, in the order in which [`Transaction::evaluate`] needs the entries.
+    /// Returns the distinct keys, in the order in which [`Transaction::evaluate`] expects their entries.
     #[must_use]
     pub fn keys(&self) -> &[Bytes] {
         &self.keys
     }
 
-    /// Evaluates the transaction for keys in these states. `checked`: the keys whose owners the client has compared
-    /// itself, and which did not change since.
+    /// Evaluates the transaction against the given key states. `checked` lists the keys whose owners the client has
+    /// compared itself and that have not changed since.
     ///
     /// # Panics
-    /// If there are not as many entries as keys.
+    /// If the number of entries differs from the number of keys.
     pub fn evaluate(&self, entries: &[Entry], checked: &[usize]) -> Result<Evaluation, CommandRejection> {
         self.evaluate_with_budget(entries, checked, Budget::default())
     }
 
-    /// The same as [`Self::evaluate`], within another budget for all its scripts together.
+    /// Like [`Self::evaluate`], but with an explicit budget, which all scripts in the transaction share.
     pub fn evaluate_with_budget(
         &self,
         entries: &[Entry],

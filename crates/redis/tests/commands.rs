@@ -1,4 +1,4 @@
-//! Random commands over three keys, against a small model of what Redis does with them.
+//! Checks random commands on three keys against a small model of Redis.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,15 @@ use leasehold_redis::{Command, Effect, Entry, Evaluation, HeldKey, Reply, Reques
 use proptest::{collection::vec, prelude::*};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
-/// Options of `SET`.
 const SET_OPTIONS: &[&str] = &["", " NX", " XX", " IFEQ me", " IFEQ you", " GET", " NX GET", " GET IFEQ me"];
-/// The time to live of a lock that is taken without one, as a policy may set it.
+/// The TTL that a policy would assign to a lock acquired without one.
 const POLICY_TTL_MS: u64 = 7000;
 
-/// The keys of the model: values with the time left.
+/// Maps each key to its value and remaining TTL.
 #[derive(Debug, Default, Clone, PartialEq)]
 struct Model(BTreeMap<String, (String, Option<u64>)>);
 
-/// Something that Redis does and a lock service does not.
+/// Something that Redis allows but a lock service must reject.
 #[derive(Debug, PartialEq)]
 enum UnsupportedBehavior {
     None,
@@ -39,7 +38,7 @@ impl Model {
         }
     }
 
-    /// The reply, and what a lock service would not do for it.
+    /// Executes a command, and returns its reply and any unsupported behavior that it required.
     fn run(&mut self, words: &[&str]) -> (Reply, UnsupportedBehavior) {
         let supported = |reply| (reply, UnsupportedBehavior::None);
         let count = |number: usize| Reply::Integer(number as i64);
@@ -118,7 +117,7 @@ impl Model {
     }
 }
 
-/// The keys of the lock service, with the effects carried out.
+/// Applies an effect to `entries`, as the lock service would.
 fn apply_effect(effect: &Effect, key_names: &[Bytes], entries: &mut BTreeMap<Bytes, Entry>) {
     match effect {
         Effect::None => {}
@@ -145,7 +144,7 @@ fn apply_effect(effect: &Effect, key_names: &[Bytes], entries: &mut BTreeMap<Byt
     }
 }
 
-/// Checks what every evaluation promises.
+/// Checks the invariants that hold for every evaluation.
 fn check_invariants(evaluation: &Evaluation, keys: usize) {
     let (changed, unchecked_keys): (&[usize], &[usize]) = match &evaluation.effect {
         Effect::None => (&[], &[]),

@@ -1,4 +1,4 @@
-//! Random bytes: the decoder and the parser take them or refuse them, and never panic.
+//! Property tests: the decoder and the parser accept or reject random input without panicking.
 
 use bytes::Bytes;
 use leasehold_redis::{Decoder, Request, parse};
@@ -14,7 +14,7 @@ fn encode(words: &[Vec<u8>]) -> Vec<u8> {
     out
 }
 
-/// Bytes that look like frames often enough to get far.
+/// Generates bytes that resemble frames closely enough to get deep into the decoder.
 fn arb_frame_like_bytes() -> impl Strategy<Value = Vec<u8>> {
     let part = prop_oneof![
         4 => Just(b"\r\n".to_vec()),
@@ -32,7 +32,7 @@ fn arb_frame_like_bytes() -> impl Strategy<Value = Vec<u8>> {
     vec(part, 0..60).prop_map(|parts| parts.concat())
 }
 
-/// Words of commands, in any order.
+/// Generates command words in random order.
 fn arb_words() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let known = [
         "HELLO",

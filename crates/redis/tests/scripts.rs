@@ -1,4 +1,4 @@
-//! Random programs: each evaluation ends, and keeps its promises.
+//! Property tests: evaluating a random program terminates and upholds the invariants.
 
 #[path = "support/programs.rs"]
 mod programs;
@@ -25,7 +25,7 @@ fn reply_depth(reply: &Reply) -> usize {
     }
 }
 
-/// Words of the language, in any order.
+/// Generates Lua tokens in random order.
 fn arb_token_sequence() -> impl Strategy<Value = String> {
     let words = [
         "local",
@@ -101,15 +101,14 @@ proptest! {
                     prop_assert!(as_expected, "{:?} on {:?}: {}", evaluated.effect, entries, body);
                 }
                 prop_assert!(reply_depth(&evaluated.reply) <= 17);
-                // The same evaluation has the same result.
+                // Evaluation is deterministic.
                 prop_assert_eq!(script.evaluate(&keys, &args, &entries), Ok(evaluated));
             }
             Err(refused) => prop_assert!(refused.message.starts_with("ERR "), "{}", refused.message),
         }
     }
 
-    /// The state of a key that was not observed makes no difference to the result. Neither does the time left, if it
-    /// was not observed.
+    /// The result must not depend on the state of an unobserved key, or on an unobserved TTL.
     #[test]
     fn unobserved_state_does_not_affect_result(bytes in vec(any::<u8>(), 0..200), entries in [arb_entry(), arb_entry()], other in arb_entry()) {
         let script = Script::parse(programs::generate_program(&bytes).as_bytes()).expect("understood");

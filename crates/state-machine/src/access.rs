@@ -1,4 +1,5 @@
-//! Who calls, and what callers may do. [`crate::StateMachine`] checks it for each command (RULES.md, M88 to M94).
+//! Principals, roles and access tokens. [`crate::StateMachine`] authorizes every command against them (RULES.md, M88 to
+//! M94).
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,25 +9,25 @@ use sha2::{Digest, Sha256};
 
 use crate::LogTime;
 
-/// The SHA-256 of a token. The cluster never sees the token itself.
+/// The SHA-256 hash of an access token. The cluster never stores the token itself.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenHash(pub [u8; 32]);
 
 impl TokenHash {
-    /// The hash of a token, or of a password.
+    /// Hashes an access token or a password.
     #[must_use]
     pub fn from_token(token: &[u8]) -> Self {
         Self(Sha256::digest(token).into())
     }
 
-    /// The suffix of the name under which a node registers a password with this hash.
+    /// Returns the suffix of the name under which a node registers a password with this hash.
     #[must_use]
     pub fn name_suffix(&self) -> String {
         format!("#{:02x}{:02x}", self.0[0], self.0[1])
     }
 }
 
-/// 64 hexadecimal digits.
+/// Formats the hash as 64 hexadecimal digits.
 impl fmt::Display for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
@@ -39,7 +40,7 @@ impl fmt::Debug for TokenHash {
     }
 }
 
-/// The text is not 64 hexadecimal digits.
+/// The error returned when a string is not 64 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a token hash must be 64 hexadecimal digits")]
 pub struct ParseTokenHashError;
@@ -77,12 +78,12 @@ impl<'de> Deserialize<'de> for TokenHash {
     }
 }
 
-/// A caller that has proved who it is.
+/// An authenticated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Principal {
-    /// It has a certificate of the cluster's own authority. It may do everything.
+    /// A client with a certificate signed by the cluster's own CA. Has all permissions.
     Secret,
-    /// It has the token with this hash.
+    /// A client that presented the access token with this hash.
     Token(TokenHash),
 }
 
@@ -90,7 +91,7 @@ impl Principal {
     const SECRET_TEXT: &str = "secret";
     const TOKEN_PREFIX: &str = "token:";
 
-    /// The text in [`crate::Command::principal`].
+    /// Encodes the principal for [`crate::Command::principal`].
     #[must_use]
     pub fn to_text(&self) -> String {
         match self {
@@ -99,7 +100,7 @@ impl Principal {
         }
     }
 
-    /// Reads what [`Self::to_text`] wrote.
+    /// Parses the output of [`Self::to_text`].
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         if text == Self::SECRET_TEXT {
@@ -109,23 +110,22 @@ impl Principal {
     }
 }
 
-/// What a caller may do in its namespaces. Each role includes those before it.
+/// The permissions of a principal in its namespaces. Each role includes the preceding ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Look at locks and watch them.
+    /// May read and watch locks.
     Read,
-    /// Take locks, and do with them what a holder does.
+    /// May acquire locks and operate on the locks that it holds.
     Use,
-    /// Also end what others hold, and set limits.
+    /// May also release the locks of other principals and set limits.
     Admin,
 }
 
 impl Role {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Read, Self::Use, Self::Admin];
 
-    /// Its name, as people type it.
+    /// Returns the user-facing name of the role.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -142,34 +142,33 @@ impl fmt::Display for Role {
     }
 }
 
-/// A caller that the cluster knows.
+/// A registered principal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessEntry {
-    /// Names it for people. No other entry has this name.
+    /// A unique, human-readable name.
     pub name: String,
-    /// What it may do.
     pub role: Role,
-    /// Where: names of namespaces, or beginnings of names with a `*`. `*` alone is everything, the limits of the whole
-    /// cluster included.
+    /// The namespaces in which the role applies: exact names, or prefixes followed by `*`. A lone `*` matches every
+    /// namespace and also covers the cluster-wide limits.
     pub namespaces: Vec<String>,
-    /// The hashes of its tokens, newest first. Two while a rotation is not finished. None: it was a password of a
-    /// config file, and was revoked.
+    /// The hashes of the principal's access tokens, newest first. Holds two during a rotation, and is empty for a
+    /// revoked config-file password.
     pub tokens: Vec<TokenHash>,
-    /// It is a password of a config file.
+    /// Whether the entry is for a password from a config file.
     pub configured: bool,
-    /// When it was entered.
+    /// The log time at which the principal was registered.
     pub since: LogTime,
 }
 
 impl AccessEntry {
-    /// The hash of its config-file password, unless that was revoked or rotated out. A password may be guessable, so
-    /// this hash must not leave the nodes.
+    /// Returns the hash of the config-file password, unless it was revoked or rotated out. A password may be guessable,
+    /// so this hash must not leave the nodes.
     #[must_use]
     pub fn password_hash(&self) -> Option<TokenHash> {
         self.tokens.last().copied().filter(|hash| self.configured && self.name.ends_with(&hash.name_suffix()))
     }
 
-    /// Whether one of its patterns covers a namespace.
+    /// Returns whether any of the entry's patterns matches `namespace`.
     #[must_use]
     pub fn covers(&self, namespace: &str) -> bool {
         self.namespaces.iter().any(|pattern| match pattern.strip_suffix('*') {
@@ -179,99 +178,83 @@ impl AccessEntry {
     }
 }
 
-/// See [`crate::Operation::ChangeAccess`]. Only [`Principal::Secret`] may do it.
+/// See [`crate::Operation::ChangeAccess`]. Requires [`Principal::Secret`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeAccess {
-    /// Enters a caller. Refused if there is another one of this name.
+    /// Registers a principal. Rejected if a different principal already has this name.
     Grant {
         /// See [`AccessEntry::name`].
         name: String,
-        /// The hash of its token.
         token: TokenHash,
         /// See [`AccessEntry::role`].
         role: Role,
         /// See [`AccessEntry::namespaces`].
         namespaces: Vec<String>,
     },
-    /// Enters a password of a node's config file, with [`Role::Use`]. Nodes submit this when they start. If the name is
-    /// known, the entry only gains namespaces, and a revoked one stays revoked.
+    /// Registers a password from a node's config file, with [`Role::Use`]. Nodes submit this at startup. If the name
+    /// already exists, the entry only gains namespaces, and a revoked password stays revoked.
     Configured {
-        /// Best made of the hash: then another password has another name.
+        /// Should be derived from the hash, so that a different password gets a different name.
         name: String,
-        /// The hash of the password.
         token: TokenHash,
         /// See [`AccessEntry::namespaces`].
         namespaces: Vec<String>,
     },
-    /// Gives a caller one more token. Both work. Refused while it has two others.
-    Rotate {
-        /// The caller.
-        name: String,
-        /// The hash of the new token.
-        token: TokenHash,
-    },
-    /// Ends the older one of two tokens.
-    DropOld {
-        /// The caller.
-        name: String,
-    },
-    /// Removes a caller. What it holds ends by its time, and what it waits for it never gets.
-    Revoke {
-        /// The caller.
-        name: String,
-    },
-    /// Sets whether nobody may do anything without a token.
-    Require {
-        /// Whether from now on.
-        on: bool,
-    },
+    /// Adds a second access token to a principal; both are then valid. Rejected if the principal already has two other
+    /// tokens.
+    Rotate { name: String, token: TokenHash },
+    /// Revokes the older of a principal's two access tokens.
+    DropOld { name: String },
+    /// Removes a principal. Its locks last until they expire, and its queued requests are never granted.
+    Revoke { name: String },
+    /// Sets whether clients must present an access token.
+    Require { on: bool },
 }
 
-/// Why a caller may not do something. Each text says whom to ask for what.
+/// The reason why a request was denied. The messages explain how to obtain the missing permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DenialReason {
-    /// The caller has named no token, and everybody needs one.
+    /// The cluster requires an access token and the client did not send one.
     #[error(
         "this cluster requires a token: ask its operator for one (`leasehold access grant`) and send it as \
          `authorization: Bearer TOKEN` or as the Redis password"
     )]
     Unnamed,
-    /// Nobody has this token, or it was revoked.
+    /// The access token is unknown or was revoked.
     #[error("this token is unknown or was revoked: ask the cluster operator for a new one")]
     Unknown,
-    /// The caller is known, and has no such role there.
+    /// The principal lacks the required role in the namespace.
     #[error(
         "{name} does not have the role {needed} in namespace {namespace}: ask the cluster operator for a token \
          with that role"
     )]
     Role {
-        /// What is needed at least.
+        /// The minimum role required.
         needed: Role,
-        /// Where. `*` stands for the whole cluster.
+        /// The namespace, or `*` for the whole cluster.
         namespace: String,
-        /// Who calls.
+        /// The name of the principal.
         name: String,
     },
-    /// The lock, lease or session belongs to another caller.
+    /// The lock, lease or session belongs to another principal.
     #[error(
         "the lock, lease or session belongs to another principal: only that principal or a namespace admin may do this"
     )]
     NotOwner,
-    /// Only who has the secret of the cluster may do this.
+    /// The operation requires the cluster secret.
     #[error("this operation requires the cluster secret: run the command on a node with --secret-file")]
     SecretNeeded,
 }
 
-/// A denied request, with what the audit log records about it. Only `why` is returned to the client.
+/// A denied request, with the details recorded in the audit log. Only `reason` is returned to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Denial {
-    /// Why it was denied.
     pub reason: DenialReason,
-    /// The name of the principal. None: the client is anonymous.
+    /// The name of the principal, or `None` for an anonymous client.
     pub principal: Option<String>,
-    /// The namespace that the request was aimed at.
+    /// The namespace that the request targeted.
     pub namespace: Option<String>,
-    /// The lock that the request was aimed at. For a lease, its first lock.
+    /// The lock that the request targeted. For a lease, this is its first lock.
     pub lock: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The commands of log entries.
+//! The commands stored in log entries.
 
 use std::collections::BTreeMap;
 
@@ -12,85 +12,84 @@ use crate::{
     LeaderStamp, LeaseId, Limit, Limits, LogTime, RequestId, text,
 };
 
-/// The body of an ordinary log entry: a stamp of log time, and commands.
+/// The payload of a normal log entry: a timestamp and a list of commands.
 ///
-/// The node that took a call encodes its command once. These bytes go to the leader and into the log, and each node
-/// decodes them once (see [`crate::codec`]).
+/// The node that receives a call encodes its command once. Those bytes are forwarded to the leader and appended to the
+/// log, and each node decodes them once (see [`crate::codec`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// Log time by the leader's clock.
+    /// The log time according to the leader's clock.
     pub at: LogTime,
-    /// The leader id under which `at` was stamped. Under another leader the entry does not move log time.
+    /// The leader that set `at`. If the entry is written under a different leader, it does not advance log time.
     pub stamped_by: LeaderStamp,
-    /// Applied in this order. An entry without commands only moves log time.
+    /// The commands, in apply order. An entry without commands only advances log time.
     pub commands: Vec<Command>,
 }
 
-/// One replicated command.
+/// A replicated command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Who calls, as the text of a [`crate::Principal`]. None: an unnamed caller, or the node itself.
+    /// The encoded [`crate::Principal`] that sent the command, or `None` for an anonymous client or the node itself.
     pub principal: Option<String>,
-    /// `apply` refuses the command once log time is later than this. None for what nodes do on their own.
+    /// The log time after which `apply` rejects the command. `None` for commands that a node issues itself.
     pub not_after: Option<LogTime>,
-    /// What to do.
     pub operation: Operation,
 }
 
 tail!(Command: Command { operation, .. } => operation);
 tail!(Operation: Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .. }) => acquire);
 
-/// What a command does. RULES.md has the rules that `apply` keeps.
+/// The action that a command performs. RULES.md specifies the rules that `apply` enforces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Founds the cluster. It comes before any other command, and only the first one counts.
+    /// Bootstraps the cluster. Must precede all other commands; only the first bootstrap takes effect.
     Found(BootstrapCluster),
-    /// Takes locks at once, or waits for them.
+    /// Acquires locks, either immediately or after waiting.
     Acquire(Acquire),
-    /// Gives up the wait or the grant of an acquire.
+    /// Cancels the wait or the grant of an acquire.
     CancelAcquire(CancelAcquire),
-    /// Releases locks by their tokens.
+    /// Releases locks by fencing token.
     Release(Release),
     /// Renews leases.
     Renew(Renew),
-    /// Ends a lease with all that hangs on it.
+    /// Closes a lease, ending all its grants and waits.
     CloseLease(CloseLease),
-    /// Only moves log time, by the stamp of the entry.
+    /// Does nothing except advance log time to the entry's timestamp.
     Tick,
-    /// Replaces the limits of one namespace, or the default ones.
+    /// Replaces the limits of one namespace, or the default limits.
     SetLimits(SetLimits),
     /// Raises the format level.
     SetLevel(SetLevel),
-    /// Opens a session, which is a lease under an id that its client chose.
+    /// Opens a session, which is a lease with a client-chosen id.
     OpenSession(OpenSession),
-    /// Replaces the value on a grant.
+    /// Replaces the value of a grant.
     SetValue(SetValue),
-    /// Ends a grant against the will of its holder.
+    /// Ends a grant without its holder's consent.
     ForceRelease(ForceRelease),
-    /// Gives up what an acquire got whose call broke off. Nodes send it on their own.
+    /// Undoes an acquire whose call was aborted. Issued by nodes, not by clients.
     AbandonAcquire(AbandonAcquire),
-    /// Changes some limits of one namespace, or of all others.
+    /// Changes individual limits of one namespace or of the cluster.
     ChangeLimits(ChangeLimits),
-    /// Renews leases, and sets an exact time only where nobody has renewed the lease meanwhile.
+    /// Renews leases, but applies an exact renewal only if the lease has not been renewed in the meantime.
     RenewSeen(ConditionalRenew),
-    /// Founds the cluster in the place of a lost one. As with [`Self::Found`], only the first founding counts.
+    /// Bootstraps a cluster that replaces a lost one. As with [`Self::Found`], only the first bootstrap takes effect.
     Refound(RestoreCluster),
-    /// Ends the quiet time that [`Self::Refound`] began.
+    /// Ends the grace period started by [`Self::Refound`].
     Open,
-    /// Changes who may do what.
+    /// Changes the access control configuration.
     ChangeAccess(ChangeAccess),
-    /// Takes locks, or keeps them.
+    /// Acquires the locks of a hold, or renews them if they are already held.
     Hold(Hold),
-    /// Releases what a hold has, or gives up its wait.
+    /// Releases the locks of a hold, or cancels its wait.
     EndHold(EndHold),
-    /// Raises the counters of tokens and leases. A new leader puts it first into its first entry.
+    /// Raises the token and lease counters. A new leader makes this the first command of its first entry.
     RaiseCounters(RaiseCounters),
-    /// Has the quiet time end earlier.
+    /// Shortens the grace period.
     ShortenQuiet(ShortenGracePeriod),
 }
 
 impl Operation {
-    /// The lowest format level at which the operation may be proposed. Below it, `apply` refuses it.
+    /// Returns the lowest format level at which the operation may be proposed. Below that level, `apply` rejects it.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.fixed_fields_level().max(self.tail_level())
@@ -132,75 +131,74 @@ impl Operation {
 /// See [`Operation::Found`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapCluster {
-    /// The new cluster's id.
     pub cluster: ClusterId,
-    /// The first fencing token and the first lease number: 2^20 times the seconds since 1970, with fractions.
+    /// The first fencing token and the first lease number: 2^20 times the Unix time in seconds, including the
+    /// fractional part.
     pub counter_start: u64,
     /// The default limits of every namespace.
     pub limits: Limits,
-    /// The format level that the cluster begins with: the highest that all its founding members support.
+    /// The initial format level: the highest that all initial members support.
     pub level: u32,
 }
 
-/// See [`Operation::Refound`]. One command has all of it, so that a leader that dies leaves nothing half.
+/// See [`Operation::Refound`]. The restore is a single command so that a leader crash cannot leave it half applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreCluster {
-    /// What every founding has.
+    /// The parameters shared with a regular bootstrap.
     pub found: BootstrapCluster,
-    /// The limits that namespaces do not share with the cluster.
+    /// Limit overrides by namespace.
     pub own_limits: BTreeMap<String, BTreeMap<Limit, u64>>,
-    /// For so long nothing is granted, in ms of log time. Holders of the lost cluster may still believe in their locks.
+    /// The grace period, in ms of log time. Nothing is granted during it, because clients of the lost cluster may still
+    /// be using their locks.
     pub quiet_ms: u64,
-    /// The clusters that are lost, as far as they are known.
+    /// The known lost clusters.
     pub replaced: Vec<ReplacedCluster>,
-    /// Who may do what.
+    /// The registered principals.
     pub access: Vec<AccessEntry>,
-    /// Whether nobody may do anything without a token.
+    /// Whether clients must present an access token.
     pub access_required: bool,
 }
 
-/// A cluster that is lost. If its nodes come back, they must not serve.
+/// A lost cluster that was replaced by a restore. If its nodes come back, they must not serve requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedCluster {
-    /// Its id.
     pub cluster: ClusterId,
-    /// Where its nodes reached each other.
+    /// The peer addresses of its nodes.
     pub addresses: Vec<String>,
 }
 
 /// See [`Operation::Acquire`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquire {
-    /// Names the request, however often it is sent.
+    /// Identifies the request across all its sends.
     pub request: RequestId,
-    /// Which send of the request this is. Not part of the body.
+    /// The sequence number of this send. Not part of the body hash.
     pub attempt: Attempt,
-    /// The lowest counter for which the client instance has no answer. Lower ids are refused from now on.
+    /// The lowest counter for which the client instance has no response yet. Lower ids are rejected from now on.
     pub lowest_unanswered: u64,
-    /// The namespace of the locks.
     #[serde(deserialize_with = "text::read")]
     pub namespace: String,
-    /// Distinct locks, of which the request gets all or none.
+    /// Distinct locks, acquired all or none.
     pub locks: Vec<LockRequest>,
-    /// Shown to others. Under a session, an empty owner means that of the session. Empty for a convert, because its
-    /// grant keeps owner and metadata.
+    /// Informational; visible to other clients. Under a session, an empty owner defaults to the session's owner. Must
+    /// be empty for a conversion, which keeps the grant's owner and metadata.
     #[serde(deserialize_with = "text::read")]
     pub owner: String,
-    /// Shown to others.
+    /// Informational; visible to other clients.
     #[serde(deserialize_with = "text::read")]
     pub metadata: String,
-    /// What the grants will hang on.
+    /// The lease that the grants will be attached to.
     pub lease: LeaseRequest,
-    /// Try or wait. Not part of the body.
+    /// Whether and how long to wait. Not part of the body hash.
     pub wait: Wait,
-    /// A task or thread of the session, for the search of deadlocks. Not with [`LeaseRequest::Own`]. A convert
-    /// keeps the actor of its grant, and names that one or none. An actor waits for one thing at a time: what waits for
-    /// one of its requests waits for the actor.
+    /// A task or thread of the session, used for deadlock detection. Not allowed with [`LeaseRequest::Own`]. A
+    /// conversion keeps the actor of its grant, so it must name that actor or none. An actor is assumed to wait for one
+    /// thing at a time, so a request blocked by any of the actor's requests is blocked by the actor.
     pub actor: Option<String>,
-    /// For how long each lock cannot be granted after its grant expired or was ended by force, in ms of log time. 0 for
-    /// a convert, because its grant keeps the lock-delay that it has.
+    /// The time for which each lock stays unavailable after its grant expires or is force-released, in ms of log time.
+    /// Must be 0 for a conversion, which keeps the grant's lock delay.
     pub lock_delay_ms: u64,
-    /// The value that each grant begins with, as version 0. Empty for a convert, because its grant keeps value and
+    /// The initial value (version 0) of each grant. Must be empty for a conversion, which keeps the grant's value and
     /// version.
     pub value: Bytes,
 }
@@ -221,66 +219,62 @@ impl Acquire {
     }
 }
 
-/// One lock of an acquire.
+/// One of the locks requested by an acquire.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LockRequest {
-    /// Name within the acquire's namespace.
+    /// The lock name within the acquire's namespace.
     #[serde(deserialize_with = "text::read")]
     pub name: String,
-    /// How it is to be held.
     pub mode: Mode,
 }
 
-/// How a lock is held. [`Mode::compatible`] says who may hold together.
+/// The mode in which a lock is held. [`Mode::compatible`] defines which modes can coexist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {
-    /// Alone.
+    /// Excludes all other holders.
     Exclusive,
-    /// Beside others that share.
+    /// Coexists with other shared holders.
     Shared,
-    /// Beside other permits, as long as all together do not exceed the limit: a counting semaphore.
+    /// A counting semaphore. Coexists with other permit holders as long as the total does not exceed the limit.
     Permits {
-        /// 1 to `limit`.
+        /// The number of permits, from 1 to `limit`.
         permits: u32,
-        /// The same for all that hold or await permits of the lock. The first of them sets it.
+        /// Must be the same for all requests that hold or wait for permits of the lock. The first request sets it.
         limit: u32,
     },
 }
 
-/// What the grants of an acquire hang on.
+/// The lease to which the grants of an acquire are attached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseRequest {
-    /// A lease that is made with the grant, and closes with the last lock of it.
+    /// A new lease that is created with the grant and ends with its last lock.
     Own {
         /// Time to live, in ms of log time.
         ttl_ms: u64,
     },
-    /// A session that is open in the namespace of the acquire. One of another namespace is refused as invalid.
-    Session {
-        /// Its id.
-        session: LeaseId,
-    },
-    /// The lease of the grant with this token. The new grant replaces it without letting go of the lock, from shared to
-    /// exclusive or back. This is for exactly one lock. A downgrade always succeeds. An upgrade goes ahead of the
-    /// queue, and a second one is answered as a deadlock. The new grant has a new token.
+    /// An open session in the acquire's namespace. A session of another namespace is rejected as invalid.
+    Session { session: LeaseId },
+    /// The lease of the grant with this token. The grant is converted from shared to exclusive or vice versa without
+    /// releasing the lock, and gets a new token. The acquire must name exactly one lock. A downgrade always succeeds.
+    /// An upgrade jumps the queue, and a second concurrent upgrade is reported as a deadlock.
     Convert {
-        /// The token that is replaced.
+        /// The token of the grant to convert.
         token: FencingToken,
     },
-    /// A lease as with [`Self::Own`], which ends with the first of its locks that ends. See [`Hold`]. An actor of such
-    /// a request is the same party in all of them.
+    /// Like [`Self::Own`], but the lease ends as soon as any of its locks ends. See [`Hold`]. An actor name identifies
+    /// the same actor across all holds.
     Hold {
         /// Time to live, in ms of log time.
         ttl_ms: u64,
     },
 }
 
-/// What an acquire does if a lock is held.
+/// The behavior of an acquire when a lock is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wait {
-    /// It is refused.
+    /// Fails immediately.
     Try,
-    /// It waits for so long after the entry that applies it, at most for the limit `wait_ms_max`.
+    /// Waits for up to `wait_ms` from the entry that applies the acquire. Bounded by the `wait_ms_max` limit.
     For {
         /// Milliseconds of log time.
         wait_ms: u64,
@@ -290,198 +284,187 @@ pub enum Wait {
 /// See [`Operation::CancelAcquire`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelAcquire {
-    /// The acquire's request id.
     pub request: RequestId,
-    /// Cancels this attempt and earlier ones. It does nothing once a later one was applied.
+    /// The attempt to cancel, along with all earlier ones. The cancel has no effect once a later attempt has been
+    /// applied.
     pub attempt: Attempt,
-    /// Keeps a grant whose own lease was renewed. Its holder found it by other means than the answer to this request,
-    /// and counts on it.
+    /// Whether to keep a grant whose own lease has been renewed. In that case the holder learned of the grant by other
+    /// means than the response to this request, and relies on it.
     pub unless_renewed: bool,
 }
 
-/// See [`Operation::AbandonAcquire`]. A node submits it after the outcome of its own acquire, if the client chose the
-/// request id. The client may have sent the request through other nodes too, and have its answer from one of them. So
-/// this ends the wait or the grant only if no other send of the request was applied and the grant was not renewed. What
-/// it leaves ends by its time.
+/// See [`Operation::AbandonAcquire`]. If the client chose the request id, a node submits this after receiving the
+/// outcome of the acquire that it proposed. The client may also have sent the request through other nodes and received
+/// a response from one of them. The wait or grant is therefore ended only if no other send of the request was applied
+/// and the grant was not renewed; otherwise it is left to expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbandonAcquire {
-    /// The acquire's request id.
     pub request: RequestId,
-    /// The attempt whose call broke off.
+    /// The attempt whose call was aborted.
     pub attempt: Attempt,
 }
 
 /// See [`Operation::Release`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
-    /// Namespace of the locks.
     #[serde(deserialize_with = "text::read")]
     pub namespace: String,
-    /// 1 to [`crate::RELEASES_MAX`] locks with distinct tokens. Each is released for itself, unless `all_or_nothing`.
+    /// 1 to [`crate::RELEASES_MAX`] locks with distinct tokens. Each is released independently unless `all_or_nothing`
+    /// is set.
     pub locks: Vec<HeldLock>,
-    /// Releases none of them if one is no longer held.
+    /// If set, no lock is released unless all of them are still held.
     pub all_or_nothing: bool,
 }
 
-/// A lock and the token of a grant of it.
+/// A lock name and the fencing token of one of its grants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldLock {
-    /// Name of the lock.
     #[serde(deserialize_with = "text::read")]
     pub name: String,
-    /// The token that proves the right to release it.
+    /// Identifies the grant to release.
     pub token: FencingToken,
 }
 
 /// See [`Operation::Renew`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renew {
-    /// Each is renewed for itself, unless `all_or_nothing`.
+    /// Each lease is renewed independently unless `all_or_nothing` is set.
     pub leases: Vec<RenewLease>,
-    /// Renews none of them if one has ended or cannot be renewed like this.
+    /// If set, no lease is renewed unless all of them can be.
     pub all_or_nothing: bool,
 }
 
-/// One renewal.
+/// The renewal of a single lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewLease {
-    /// The lease.
     pub lease: LeaseId,
-    /// A new time to live from now on. None keeps that of the lease. The deadline never moves back, unless `exact`.
+    /// The new TTL, counted from now, or `None` to keep the current TTL. The deadline never moves earlier unless
+    /// `exact` is set.
     pub ttl_ms: Option<u64>,
-    /// Sets the deadline to exactly `ttl_ms` from now, earlier or later, as Redis' PEXPIRE does. `ttl_ms` must be
-    /// given, and the grant with this token must hang on the lease. Otherwise the answer is that the lease is gone.
+    /// If set, the deadline becomes exactly `ttl_ms` from now, even if that is earlier, like Redis's PEXPIRE. Requires
+    /// `ttl_ms`. The grant with this token must be attached to the lease; otherwise the lease is reported as gone.
     pub exact: Option<FencingToken>,
 }
 
-/// See [`Operation::RenewSeen`]. An exact renewal can shorten a lease. So a copy of it that comes late must do nothing,
-/// or it would undo a longer time that the holder was promised since. Its outcome is [`crate::Renewed::Untouched`]
-/// then.
+/// See [`Operation::RenewSeen`]. An exact renewal can shorten a lease, so a delayed copy must have no effect: it could
+/// undo an extension that the holder has been granted since. The outcome of such a copy is
+/// [`crate::RenewOutcome::Untouched`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionalRenew {
-    /// The renewals.
     pub renew: Renew,
-    /// For each of them, what [`crate::StateMachine::renewals`] said of the lease. Without effect where it is not
-    /// exact.
+    /// For each lease, the value that [`crate::StateMachine::renewal_count`] returned. Ignored for renewals that are
+    /// not exact.
     pub seen: Vec<u32>,
 }
 
 /// See [`Operation::CloseLease`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseLease {
-    /// The lease.
     pub lease: LeaseId,
 }
 
 /// See [`Operation::SetLimits`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetLimits {
-    /// None: for all namespaces without limits of their own.
+    /// `None` sets the limits of all namespaces without overrides.
     pub namespace: Option<String>,
-    /// The new limits.
     pub limits: Limits,
 }
 
-/// See [`Operation::ChangeLimits`]. Two people who change different limits at once do not undo each other.
+/// See [`Operation::ChangeLimits`]. Concurrent changes to different limits do not overwrite each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeLimits {
-    /// None: for the whole cluster. A namespace follows, except in the limits that are its own.
+    /// `None` changes the cluster-wide limits, which namespaces inherit unless they override them.
     pub namespace: Option<String>,
-    /// 1 to as many as there are limits.
+    /// At least one change, and no more than there are limits.
     pub changes: Vec<LimitChange>,
 }
 
-/// One limit of [`ChangeLimits`].
+/// A change to a single limit in [`ChangeLimits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitChange {
-    /// The limit.
     pub limit: Limit,
-    /// Its new value. None: the namespace follows the cluster again. Nodes put a default of the whole cluster in as a
-    /// value, because builds may have different ones.
+    /// The new value, or `None` to make the namespace inherit the cluster's value again. To reset a cluster-wide limit,
+    /// nodes pass the default explicitly, because defaults may differ between builds.
     pub value: Option<u64>,
 }
 
 /// See [`Operation::SetLevel`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetLevel {
-    /// At least the present level.
+    /// Must not be lower than the current level.
     pub level: u32,
 }
 
-/// See [`Operation::OpenSession`]. A repeated command is told the time that is left, and renews nothing.
+/// See [`Operation::OpenSession`]. A repeated command returns the remaining TTL without renewing the session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSession {
-    /// 128 bits that the client chose at random, from 2^64 on.
+    /// A random 128-bit id chosen by the client. Must be at least 2^64.
     pub session: LeaseId,
-    /// Namespace of all its locks.
+    /// The namespace of all the session's locks.
     pub namespace: String,
     /// Time to live between keep-alives, in ms of log time.
     pub ttl_ms: u64,
-    /// Shown to others.
+    /// Informational; visible to other clients.
     pub owner: String,
-    /// Shown to others: host, pid, a note.
+    /// Informational, such as a host, pid or note; visible to other clients.
     pub metadata: String,
 }
 
-/// See [`Operation::SetValue`]. A repeated command is answered like the first one, as long as the value has not changed
-/// since.
+/// See [`Operation::SetValue`]. A repeated command has the same outcome as the first, provided that the value has not
+/// changed since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetValue {
-    /// Namespace of the lock.
     pub namespace: String,
-    /// Name of the lock.
     pub name: String,
     /// The token of the grant that carries the value.
     pub token: FencingToken,
-    /// The version that this replaces. A grant begins with version 0, and each change adds one.
+    /// The expected current version. A grant starts at version 0, and each change increments it.
     pub version: u64,
-    /// The new value.
     pub value: Bytes,
 }
 
 /// See [`Operation::ForceRelease`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForceRelease {
-    /// Namespace of the lock.
     pub namespace: String,
-    /// Name of the lock.
     pub name: String,
-    /// The grant to end. A later one stays.
+    /// The token of the grant to end. A later grant of the lock is not affected.
     pub token: FencingToken,
-    /// The reason, which is recorded and told to the loser. Not empty.
+    /// The reason, which is recorded and reported to the former holder. Must not be empty.
     pub reason: String,
 }
 
-/// See [`Operation::Hold`]. A client repeats it: this takes the locks, keeps the place in the queue, renews the lease,
-/// and tells of its end. It is answered like an acquire.
+/// See [`Operation::Hold`]. The client repeats this one command to acquire the locks, keep its queue position, renew
+/// the lease and detect that the lease has ended. The outcomes are those of an acquire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
-    /// What to take, under [`LeaseRequest::Hold`]. Nodes make the request id from a secret of the client. The attempt
-    /// is its `send`: 0 counts as the newest.
+    /// The underlying acquire, with [`LeaseRequest::Hold`]. Nodes derive the request id from the client's secret hold
+    /// id. The attempt is the client's `send`, where 0 counts as the newest.
     pub acquire: Acquire,
-    /// A token that the client has by now. Then nothing is taken anew.
+    /// A token that the client has already received. If set, the locks are never acquired again.
     pub token: Option<FencingToken>,
 }
 
-/// See [`Operation::EndHold`]. A hold that is ended before it is known never takes anything. It is answered like the
-/// release of one lock, which fails if the locks were lost before, or without a reason if the id is unknown.
+/// See [`Operation::EndHold`]. A hold that is ended before its first request arrives never acquires anything. The
+/// outcome is that of releasing a single lock: it reports failure if the locks were already lost, and failure without a
+/// reason if the id is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndHold {
-    /// The request id of the hold.
     pub request: RequestId,
 }
 
 /// See [`Operation::ShortenQuiet`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShortenGracePeriod {
-    /// The last moment of the quiet time, if that is earlier.
+    /// The new end of the grace period (inclusive). Ignored unless it is earlier than the current end.
     pub until: LogTime,
 }
 
-/// See [`Operation::RaiseCounters`]. If older copies of data folders were put back, nobody knows which numbers were
-/// given out since. So the counters follow the time.
+/// See [`Operation::RaiseCounters`]. After a rollback of the data directories, the numbers issued since are unknown, so
+/// the counters follow the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseCounters {
-    /// The lowest number that the next token and the next lease may have, at most [`crate::RAISED_COUNTER_MAX`].
+    /// The lower bound for the next token and the next lease number. Capped at [`crate::RAISED_COUNTER_MAX`].
     pub to: u64,
 }

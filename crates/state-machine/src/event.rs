@@ -1,4 +1,4 @@
-//! What an entry did that others may wait for.
+//! Events emitted while applying an entry.
 
 use std::sync::Arc;
 
@@ -9,130 +9,87 @@ use crate::{
     Attempt, FencingToken, GrantOutcome, LeaseId, LockRequest, LogTime, LossReason, Mode, RequestId, Revision,
 };
 
-/// One change that waiting calls and watches hear of, in apply order.
+/// A state change, delivered to waiting calls and watches in apply order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Where in the log it happened.
+    /// The position of the event in the log.
     pub revision: Revision,
     /// Log time of the entry.
     pub at: LogTime,
-    /// Namespace of the locks concerned.
+    /// The namespace of the affected locks.
     pub namespace: Arc<str>,
-    /// What happened.
     pub kind: EventKind,
 }
 
-/// What happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {
-    /// An acquire was granted, at once or after a wait. Of a convert it follows [`EventKind::Converted`].
+    /// An acquire was granted, immediately or after a wait. For a conversion, this event follows
+    /// [`EventKind::Converted`].
     Granted {
-        /// Its request.
         request: RequestId,
-        /// The attempt that the grant answers (the last one applied).
+        /// The attempt that was granted, which is the last one applied.
         attempt: Attempt,
-        /// What was granted. `confirm` tells whether it ended a wait.
+        /// The grant. `confirm` indicates whether it ended a wait.
         granted: GrantOutcome,
-        /// Shown to watchers.
         owner: Arc<str>,
     },
-    /// An acquire queued, or a later attempt re-armed its wait.
+    /// An acquire was queued, or a later attempt re-armed its wait.
     Queued {
-        /// Its request.
         request: RequestId,
-        /// The attempt that waits now: calls of earlier attempts are superseded.
+        /// The attempt that is now waiting. Calls of earlier attempts are superseded.
         attempt: Attempt,
-        /// The locks and modes.
         locks: Vec<LockRequest>,
-        /// Shown to watchers.
         owner: Arc<str>,
-        /// Its session, or the lease of the grant that it converts.
+        /// The request's session, or the lease of the grant being converted.
         lease: Option<LeaseId>,
     },
     /// A wait ended without a grant.
     WaitEnded {
-        /// Its request.
         request: RequestId,
-        /// The attempt that waited.
         attempt: Attempt,
-        /// Expired: the wait's deadline, or its session's, passed. Cancelled. LeaseClosed: its session was closed. Of
-        /// an upgrade also how the shared grant ended.
+        /// `Expired` if the deadline of the wait or its session passed, `Cancelled` if it was cancelled, or
+        /// `LeaseClosed` if its session was closed. For an upgrade, this can also be the reason why the shared grant
+        /// ended.
         reason: LossReason,
-        /// Whether the wait's own deadline ended it: the same id may wait anew.
+        /// Whether the wait reached its own deadline. If so, the same request id may queue again.
         timed_out: bool,
-        /// Names of the locks.
         names: Vec<String>,
-        /// Shown to watchers.
         owner: Arc<str>,
-        /// As in `Queued`.
+        /// The request's session, or the lease of the grant being converted.
         lease: Option<LeaseId>,
     },
     /// A grant ended.
     Lost {
-        /// The lock.
         name: String,
-        /// The token that is no longer current.
         token: FencingToken,
-        /// How it was held.
         mode: Mode,
-        /// The lease it hung on.
         lease: LeaseId,
-        /// Who held it.
         owner: Arc<str>,
-        /// Why.
         reason: LossReason,
-        /// What a forced release said; empty otherwise.
+        /// The reason given for a force-release; empty otherwise.
         note: String,
     },
-    /// A grant was converted: `replaced` is no longer current, `token` is.
+    /// A grant was converted, and `token` supersedes `replaced`.
     Converted {
-        /// The lock.
         name: String,
-        /// The token before.
         replaced: FencingToken,
-        /// The token now.
         token: FencingToken,
-        /// How it is held now.
+        /// The new mode.
         mode: Mode,
-        /// The lease that both hang on.
         lease: LeaseId,
-        /// Who holds it.
         owner: Arc<str>,
     },
     /// A grant's value was replaced.
-    ValueSet {
-        /// The lock.
-        name: String,
-        /// The grant.
-        token: FencingToken,
-        /// The lease it hangs on.
-        lease: LeaseId,
-        /// Its new version.
-        version: u64,
-        /// Its new value.
-        value: Bytes,
-    },
+    ValueSet { name: String, token: FencingToken, lease: LeaseId, version: u64, value: Bytes },
     /// A session was opened.
-    SessionOpened {
-        /// Which.
-        lease: LeaseId,
-        /// Who opened it.
-        owner: Arc<str>,
-    },
-    /// A session ended, after its grants and waits. A lease of an acquire's own has no such event, because its grants
-    /// tell of its end.
-    SessionEnded {
-        /// Which.
-        lease: LeaseId,
-        /// Who had it.
-        owner: Arc<str>,
-        /// Why.
-        reason: LossReason,
-    },
+    SessionOpened { lease: LeaseId, owner: Arc<str> },
+    /// A session ended. Emitted after the events for its grants and waits. An acquire's own lease has no such event,
+    /// because the events for its grants already signal its end.
+    SessionEnded { lease: LeaseId, owner: Arc<str>, reason: LossReason },
 }
 
 impl EventKind {
-    /// The lease or session that this concerns, where there is one yet.
+    /// Returns the lease or session that the event concerns, if one exists yet.
     #[must_use]
     pub fn lease(&self) -> Option<LeaseId> {
         match self {
@@ -146,7 +103,7 @@ impl EventKind {
         }
     }
 
-    /// Whether a lock whose name satisfies `wanted` is concerned. Sessions have no name.
+    /// Returns whether the event concerns a lock whose name satisfies `predicate`. Always false for session events.
     pub fn any_name_matches(&self, predicate: impl Fn(&str) -> bool) -> bool {
         match self {
             Self::Granted { granted, .. } => granted.grants.iter().any(|lock| predicate(&lock.name)),

@@ -1,23 +1,23 @@
-//! Newtypes for every id and unit.
+//! Newtypes for ids and units.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Log time: milliseconds on the clock that the leader writes into the log. It starts at 0 when a cluster is founded
-/// and has no relation to any wall clock.
+/// Milliseconds on the clock that the leader writes into the log. Log time starts at 0 when the cluster is bootstrapped
+/// and is unrelated to any wall clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogTime(pub u64);
 
 impl LogTime {
-    /// `self + ms`, stopping at the greatest value.
+    /// Returns `self + ms`, saturating on overflow.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds from `self` until `later`; 0 when it is not later.
+    /// Returns the milliseconds from `self` until `later`, or 0 if `later` is not after `self`.
     #[must_use]
     pub fn ms_until(self, later: Self) -> u64 {
         later.0.saturating_sub(self.0)
@@ -30,7 +30,8 @@ impl fmt::Display for LogTime {
     }
 }
 
-/// Strictly increasing number in every grant; 0 is never given out. Below 2^53, so it fits a JSON number.
+/// A strictly increasing number assigned to each grant. Never 0, and always below 2^53 so that it fits in a JSON
+/// number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FencingToken(pub u64);
 
@@ -40,14 +41,15 @@ impl fmt::Display for FencingToken {
     }
 }
 
-/// Names a lease. Below 2^64: a lease that an acquire made, numbered by the cluster. From 2^64 on: a session, whose
-/// client chose the id at random. Text form, also in JSON: 16 or 32 lower-case hexadecimal digits.
+/// Identifies a lease. Ids below 2^64 are assigned by the cluster to leases created by an acquire. All others are
+/// session ids, chosen at random by clients. The text form, also used in JSON, is 16 or 32 lowercase hexadecimal
+/// digits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub u128);
 
 impl Serialize for LeaseId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // As a number it would be too great for many readers of JSON.
+        // Many JSON parsers cannot represent a number this large.
         if serializer.is_human_readable() { serializer.collect_str(self) } else { self.0.serialize(serializer) }
     }
 }
@@ -63,7 +65,7 @@ impl<'de> Deserialize<'de> for LeaseId {
 }
 
 impl LeaseId {
-    /// Whether a client chose this id, so that it is that of a session (RULES.md, M53).
+    /// Returns whether this is a client-chosen session id (RULES.md, M53).
     #[must_use]
     pub fn is_session(self) -> bool {
         self.0 > u128::from(u64::MAX)
@@ -72,7 +74,7 @@ impl LeaseId {
 
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Every answer to an acquire contains one, and `{:x}` takes three times as long.
+        // Formatted by hand: every acquire response contains a lease id, and `{:x}` takes three times as long.
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let bytes = self.0.to_be_bytes();
         let bytes = if self.is_session() { &bytes[..] } else { &bytes[8..] };
@@ -84,11 +86,11 @@ impl fmt::Display for LeaseId {
     }
 }
 
-/// The text is not 16 or 32 hexadecimal digits.
+/// The error returned when a string is not 16 or 32 hexadecimal digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid lease id ({length} characters): expected 16 or 32 hexadecimal digits")]
 pub struct ParseLeaseIdError {
-    /// Length of the refused text, in bytes.
+    /// The length of the rejected string, in bytes.
     pub length: usize,
 }
 
@@ -104,7 +106,7 @@ impl FromStr for LeaseId {
     }
 }
 
-/// 128 random bits that name a cluster for ever.
+/// A random 128-bit id that permanently identifies a cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
@@ -114,12 +116,13 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// Names one request across retries: a random client instance, and a counter which that instance never reuses.
+/// Identifies a request across retries. Consists of a random client instance id and a counter that the instance never
+/// reuses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
-    /// Random 64 bits that name one client process or object.
+    /// A random 64-bit id of the client process or object.
     pub client: u64,
-    /// Counts the requests of that instance, from 1.
+    /// The sequence number of the request within the client instance, starting at 1.
     pub counter: u64,
 }
 
@@ -129,33 +132,32 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// Counts the sends of one request id, from 1.
+/// The sequence number of a send of one request id, starting at 1.
 pub type Attempt = u32;
 
-/// A Raft leader: the only node that may write entries of its term. Log ids and stamps contain the node as well as the
-/// term.
+/// Identifies a Raft leader, the only node that may write entries in its term. Log ids and timestamps include the node
+/// as well as the term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaderStamp {
-    /// Raft term.
     pub term: u64,
-    /// Node id of the leader of that term.
+    /// The Raft id of the leader.
     pub node: u64,
 }
 
-/// Position of a log entry: its leader and its index.
+/// The position of a log entry: its leader and its index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
-    /// The leader under which the entry lies in the log.
+    /// The leader that appended the entry.
     pub leader: LeaderStamp,
-    /// Log index.
     pub index: u64,
 }
 
-/// Position of one event: log index and ordinal within the entry. Totally ordered, the same on every node.
+/// The position of an event: a log index and an ordinal within the entry. Revisions are totally ordered and identical
+/// on every node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Revision {
     /// Log index of the entry that caused the event.
     pub index: u64,
-    /// Counts the events of the entry, from 0.
+    /// The zero-based position among the entry's events.
     pub ordinal: u32,
 }

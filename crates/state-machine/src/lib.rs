@@ -1,10 +1,10 @@
-//! The replicated lock table of Leasehold, and its storage.
+//! Leasehold's replicated state machine and its storage.
 //!
-//! Only [`StateMachine::apply`] changes the tables. It takes a log entry and has no clock, no randomness, no input and
-//! no output. So the same entries give the same tables, outcomes, events and state hash on every node. [`storage`]
-//! writes checkpoints and snapshots, and [`codec`] turns values into bytes and back.
+//! Only [`StateMachine::apply`] modifies the state. Its sole input is a log entry: it uses no clock, randomness or I/O.
+//! The same entries therefore produce the same state, outcomes, events and state hash on every node. [`storage`] writes
+//! checkpoints and snapshots, and [`codec`] encodes and decodes values.
 
-/// Unit tests use the helpers of the integration tests, which import this crate by its name.
+/// Lets unit tests use the integration test helpers, which import this crate by name.
 #[cfg(test)]
 extern crate self as leasehold_state_machine;
 

@@ -1,10 +1,10 @@
-//! The limits of a namespace one by one, as operators change them.
+//! Access to individual namespace limits, as operators change them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{LEASES_MAX, Limits, SIDE_EFFECTS_PER_ENTRY_MAX};
 
-/// One field of [`Limits`]. The log has the number of a variant, so a new one goes to the end.
+/// A field of [`Limits`]. The log stores the variant index, so new variants must be added at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "see the fields of `Limits`")]
 pub enum Limit {
@@ -24,37 +24,33 @@ pub enum Limit {
     ReasonBytesMax,
 }
 
-/// What a limit counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitUnit {
-    /// Things.
     Count,
-    /// Milliseconds.
     Millis,
-    /// Bytes.
     Bytes,
 }
 
-/// The values that a limit can be set to. `apply` refuses others, so a range only changes with the format level.
+/// The allowed values of a limit. `apply` rejects all others, so a range can change only with the format level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LimitRange {
-    /// The lowest value.
+    /// The inclusive minimum.
     pub lowest: u64,
-    /// What would happen below it.
+    /// Explains why a lower value is rejected.
     pub reason_if_below: &'static str,
-    /// The highest value.
+    /// The inclusive maximum.
     pub highest: u64,
-    /// What would happen above it.
+    /// Explains why a higher value is rejected.
     pub reason_if_above: &'static str,
 }
 
-/// The time to live that clients get who name none. Each namespace must allow it.
+/// The TTL used when a client does not specify one. Every namespace must allow it.
 pub const TTL_MS_DEFAULT: u64 = 30_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const LARGE_ENTRY_REASON: &str = "larger log entries would slow down all clients";
 
 impl Limit {
-    /// All limits, in the order in which people see them.
+    /// All limits, in display order.
     pub const ALL: [Self; 14] = [
         Self::LeasesMax,
         Self::LocksPerLeaseMax,
@@ -72,7 +68,7 @@ impl Limit {
         Self::ReasonBytesMax,
     ];
 
-    /// The name of the field in [`Limits`], as errors and metrics have it.
+    /// Returns the name of the field in [`Limits`], as used in errors and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -93,7 +89,6 @@ impl Limit {
         }
     }
 
-    /// What it counts.
     #[must_use]
     pub fn unit(self) -> LimitUnit {
         match self {
@@ -110,9 +105,9 @@ impl Limit {
         }
     }
 
-    /// The values that it can be set to. Texts never get longer than in a new cluster: so a release can name every
-    /// lock, whatever the limits were when it was taken. The ranges of the two times to live only touch, so no change
-    /// can make them contradict each other.
+    /// Returns the allowed values. Length limits can never exceed their defaults, so a release can name any lock
+    /// regardless of the limits in effect when it was acquired. The ranges of the minimum and maximum TTL overlap only
+    /// at their endpoints, so no change can make the two inconsistent.
     #[must_use]
     pub fn range(self) -> LimitRange {
         let range = |lowest, reason_if_below, highest, reason_if_above| LimitRange {
@@ -168,7 +163,6 @@ impl Limit {
         }
     }
 
-    /// Its value.
     #[must_use]
     pub fn get(self, limits: &Limits) -> u64 {
         match self {
@@ -189,9 +183,8 @@ impl Limit {
         }
     }
 
-    /// Changes its value.
     pub fn set(self, limits: &mut Limits, value: u64) {
-        // No range goes beyond 32 bits where the field has only these.
+        // The range of every `u32` field fits in 32 bits.
         let value_u32 = u32::try_from(value).unwrap_or(u32::MAX);
         match self {
             Self::NameBytesMax => limits.name_bytes_max = value_u32,
@@ -232,7 +225,7 @@ mod tests {
         }
     }
 
-    /// A release must be able to name every lock that was ever taken.
+    /// A release must be able to name any lock that was ever acquired.
     #[test]
     fn byte_limits_cannot_exceed_their_defaults() {
         let texts = Limit::ALL.into_iter().filter(|limit| limit.unit() == LimitUnit::Bytes);

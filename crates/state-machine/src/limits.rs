@@ -1,15 +1,15 @@
-//! Limits of what clients may ask for, and of what one entry may cost.
+//! Limits on client requests and on the cost of applying one entry.
 //!
-//! All callers wait while an entry is applied. So whatever a command can cause has a bound here: expiries, grants to
-//! waiters, examined holders, waiters and requests, and steps of deadlock searches. What exceeds a bound comes with a
-//! later entry, or is refused.
+//! All clients wait while an entry is applied, so all the work that a command can cause is bounded here: expiries,
+//! grants to waiters, the holders, waiters and requests examined, and deadlock search steps. Work beyond a bound is
+//! deferred to a later entry or rejected.
 //!
-//! All nodes must agree. [`Limits`] are part of the replicated state. A constant that `apply` uses can only change with
-//! the format level.
+//! All nodes must use the same values. [`Limits`] is part of the replicated state, and a constant used by `apply` can
+//! change only with the format level.
 
 use serde::{Deserialize, Serialize};
 
-/// Limits of a namespace. `apply` enforces them. Frontends check them earlier, to give better errors.
+/// The limits of a namespace. `apply` enforces them; the APIs check them earlier to return better errors.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// Length of a lock name, in bytes.
@@ -69,38 +69,37 @@ pub const NAMESPACE_BYTES_MAX: usize = 128;
 pub const RENEWALS_MAX: usize = 10_000;
 /// Lock delays that are running, or set on held and queued locks. Further acquires with a lock delay are rejected.
 pub const LOCK_DELAYS_MAX: usize = 1_000_000;
-/// The most holders and the most waiters that a view of a lock lists, and the most grants that one of a session lists.
-/// Views also tell how many there are.
+/// Holders or waiters listed in a view of a lock, and grants listed in a view of a session. Views also report the total
+/// counts.
 pub const LISTED_MAX: usize = 1_000;
 /// Locks in one `Release`.
 pub const RELEASES_MAX: usize = 1_024;
-/// How many locks, holders and waiters one deadlock search examines. A cycle beyond is not found, and ends when one of
-/// its waits does.
+/// Locks, holders and waiters examined by one deadlock search. A cycle beyond this limit goes undetected until one of
+/// its waits ends.
 pub const DEADLOCK_STEPS_PER_SEARCH_MAX: usize = 100_000;
-/// The same for all searches of an entry.
+/// Locks, holders and waiters examined by all deadlock searches of one entry.
 pub const DEADLOCK_STEPS_PER_ENTRY_MAX: usize = 4 * DEADLOCK_STEPS_PER_SEARCH_MAX;
-/// Each search may examine so many, even if the searches before it in its entry have used up their share. So a small
-/// cycle is always found.
+/// Steps allowed for each search even if earlier searches have used up the entry's budget, so that small cycles are
+/// always found.
 pub const DEADLOCK_STEPS_PER_SEARCH_MIN: usize = 400;
-/// Due items that an entry without commands ends. The leader writes the next entry while more are due.
+/// Due items expired by an entry without commands. The leader keeps writing entries while more are due.
 pub const EXPIRIES_PER_ENTRY_MAX: usize = 512;
-/// Due items that an entry with commands ends before it runs them. The callers of these commands wait for that.
+/// Due items expired by an entry before it runs its commands. The clients of those commands wait for this work.
 pub const EXPIRIES_WITH_COMMANDS_MAX: usize = 32;
-/// An entry with many commands ends more: so many for each command, and for each lock of an acquire. An acquire leaves
-/// up to four items: a grant, a lock-delay, its request and the mark of its client. Under a steady load they must go as
-/// fast as they come.
+/// Due items expired per command, and per lock of an acquire, in an entry with many commands. An acquire leaves up to
+/// four items to expire: a grant, a lock delay, its request record and its client's low-water mark. Under sustained
+/// load, they must be removed as fast as they are created.
 pub const EXPIRIES_PER_COMMAND: usize = 4;
-/// The most that an entry with commands ends. This takes some 40 ms.
+/// Upper bound on the due items expired by an entry with commands. Expiring this many takes about 40 ms.
 pub const EXPIRIES_WITH_MANY_COMMANDS_MAX: usize = 8_192;
-/// The same below [`LEVEL_REDUCED_ENTRY_WORK`].
+/// Upper bound on the due items expired by an entry with commands, below [`LEVEL_REDUCED_ENTRY_WORK`].
 pub const LEGACY_EXPIRIES_WITH_MANY_COMMANDS_MAX: usize = 16_384;
-/// How many holders and waiters of a lock an acquire examines to end those that are due. The others wait for their
-/// expiry.
+/// Holders and waiters of a lock that an acquire checks for expiry. The rest are left to regular expiry.
 pub const EXPIRY_CHECKS_PER_LOCK_MAX: usize = 1_024;
-/// How much an entry does beside its expiries: locks that it grants to waiters, and grants and waits that it ends
-/// because a command touches them. The rest comes with later entries. One command may exceed this.
+/// Work done by one entry in addition to its regular expiries: locks granted to waiters, and due grants and waits ended
+/// because a command encounters them. The rest is deferred to later entries. A single command may exceed this.
 pub const SIDE_EFFECTS_PER_ENTRY_MAX: usize = 4_096;
-/// How many requests a command examines to forget those that its client has an answer for. The others are forgotten at
+/// Requests that a command examines in order to prune those that the client has a response for. The rest are removed at
 /// their deadlines.
 pub const PRUNED_REQUESTS_PER_COMMAND_MAX: usize = 1_024;
 /// Client instances whose requests are remembered. Further ones are rejected; none is evicted.
@@ -117,60 +116,62 @@ pub const ACCESS_ENTRIES_MAX: usize = 10_000;
 pub const ACCESS_PATTERNS_MAX: usize = 64;
 /// Total size of the names and namespace patterns of all principals. A restore writes them in one log entry.
 pub const ACCESS_BYTES_MAX: usize = 4 << 20;
-/// Length of a caller's name, in bytes.
+/// Length of a principal's name, in bytes.
 pub const ACCESS_NAME_BYTES_MAX: usize = 128;
-/// For how many locks, and for how many leases, the last end is remembered. The oldest is forgotten first. That a lease
-/// was given back is remembered until so many more leases were made.
+/// Locks, and separately leases, whose most recent end is recorded. The oldest record is dropped first. The release of
+/// a lease is remembered until this many more leases have been created.
 pub const END_RECORDS_MAX: usize = 100_000;
-/// The longest that a call may take in all, in ms: `call_max` (RULES.md, M16).
+/// Maximum total duration of a call, in ms: `call_max` (RULES.md, M16).
 pub const CALL_MS_MAX: u64 = 60_000;
-/// The most that one entry may move log time, in ms: `max_step` (RULES.md, M45).
+/// Maximum advance of log time per entry, in ms: `max_step` (RULES.md, M45).
 pub const LOG_TIME_STEP_MS_MAX: u64 = 1_000;
-/// How long marks and ended requests are remembered after their last use, in ms of log time: `call_max + max_step`.
+/// How long low-water marks and ended requests are retained after their last use, in ms of log time: `call_max +
+/// max_step`.
 ///
-/// It must never be shorter: an acquire carries the time after which it is rejected, and its id must be known until
-/// then. A longer time needs a format level, and no test detects a missing one. Below that level, `machine/dedup.rs`
-/// and the reference model must keep the old time. Also update M16, M18, docs/correctness.md and `RequestId` in
-/// lock.proto.
+/// This must never be shortened: an acquire carries the time after which it is rejected, and its id must be retained
+/// until then. Lengthening it requires a new format level, and no test detects a missing one. Below that level,
+/// `machine/dedup.rs` and the reference model must keep the old value. Also update M16, M18, docs/correctness.md and
+/// `RequestId` in lock.proto.
 pub const REQUEST_RETENTION_MS: u64 = CALL_MS_MAX + LOG_TIME_STEP_MS_MAX;
-/// How long a hold id is remembered that was released before its first request arrived, in ms of log time. That
-/// request has no deadline while it is in a proxy or a kernel's buffer.
+/// How long a hold id is retained if it was released before its first request arrived, in ms of log time. That request
+/// has no deadline while it sits in a proxy or a kernel buffer.
 pub const EARLY_RELEASE_RETENTION_MS: u64 = 60 * 60 * 1_000;
-/// Once one in so many places for requests is in use, such ids are remembered for [`REQUEST_RETENTION_MS`] only. So they cannot
-/// fill the table.
+/// Once the request table is filled to its capacity divided by this number, hold ids that are released early are
+/// retained only for [`REQUEST_RETENTION_MS`], so that they cannot fill the table.
 pub const EARLY_RELEASE_CAPACITY_DIVISOR: usize = 8;
 /// The highest format level that this build can apply.
 pub const LEVEL_MAX: u32 = 4;
-/// The lowest format level. A new cluster begins with the highest that all its founding members support.
+/// The lowest format level. A new cluster starts at the highest level that all its initial members support.
 ///
-/// 1. exclusive locks under leases of their own
-/// 2. the whole lock model
-/// 3. [`LEVEL_RESEND_TRACKING`], [`LEVEL_REDUCED_ENTRY_WORK`], [`LEVEL_CHANGE_LIMITS`], [`LEVEL_RELEASED_TOKENS`], [`LEVEL_RENEWAL_COUNTS`],
-///    [`LEVEL_RESTORE`], [`LEVEL_ACCESS`] and [`LEVEL_HOLDS`]
-/// 4. [`LEVEL_RAISE_COUNTERS`], [`LEVEL_SHORTEN_GRACE_PERIOD`], [`LEVEL_HOLD_ORDER`], [`LEVEL_GRANT_PRINCIPALS`] and
-///    [`LEVEL_SHARED_DETAILS`]
+/// - Level 1: exclusive locks with their own leases
+/// - Level 2: the full lock model
+/// - Level 3: [`LEVEL_RESEND_TRACKING`], [`LEVEL_REDUCED_ENTRY_WORK`], [`LEVEL_CHANGE_LIMITS`],
+///   [`LEVEL_RELEASED_TOKENS`], [`LEVEL_RENEWAL_COUNTS`], [`LEVEL_RESTORE`], [`LEVEL_ACCESS`] and [`LEVEL_HOLDS`]
+/// - Level 4: [`LEVEL_RAISE_COUNTERS`], [`LEVEL_SHORTEN_GRACE_PERIOD`], [`LEVEL_HOLD_ORDER`],
+///   [`LEVEL_GRANT_PRINCIPALS`] and [`LEVEL_SHARED_DETAILS`]
 pub const LEVEL_MIN: u32 = 1;
-/// From this level on the tables note whether a request was sent several times. So a node can abandon one send without
-/// harm to the others.
+/// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
+/// without affecting the others.
 pub const LEVEL_RESEND_TRACKING: u32 = 3;
-/// From this level on, deadlocks are not searched through an actor for which nothing waits, and an entry with many
-/// commands ends fewer due items.
+/// From this level on, the deadlock search is skipped for an actor that blocks no request, and an entry with many
+/// commands expires fewer due items.
 pub const LEVEL_REDUCED_ENTRY_WORK: u32 = 3;
-/// From this level on, limits can be changed one by one.
+/// From this level on, limits can be changed individually.
 pub const LEVEL_CHANGE_LIMITS: u32 = 3;
-/// From this level on the tables know which grants were released, for as long as a release may be repeated.
+/// From this level on, released tokens are recorded for as long as the release may be retried.
 pub const LEVEL_RELEASED_TOKENS: u32 = 3;
-/// From this level on the tables count the renewals of a lease. So an exact renewal can do nothing if it comes late.
+/// From this level on, the renewals of a lease are counted, so a delayed exact renewal can be ignored.
 pub const LEVEL_RENEWAL_COUNTS: u32 = 3;
-/// From this level on, a cluster can take the place of a lost one, and begin with a quiet time.
+/// From this level on, a cluster can replace a lost one, starting with a grace period.
 pub const LEVEL_RESTORE: u32 = 3;
-/// From this level on, callers can have tokens and roles. Below it, nobody asks who calls.
+/// From this level on, clients can have access tokens and roles. Below it, commands are not authorized against any
+/// principal.
 pub const LEVEL_ACCESS: u32 = 3;
-/// From this level on, one repeated command can take a lock and keep it.
+/// From this level on, holds are supported: a single repeated command acquires a lock and renews it.
 pub const LEVEL_HOLDS: u32 = 3;
-/// From this level on, each new leader raises the counters of tokens and leases to the present time.
+/// From this level on, each new leader raises the token and lease counters to the current time.
 pub const LEVEL_RAISE_COUNTERS: u32 = 4;
-/// From this level on, an operator can shorten the quiet time of a cluster that took the place of a lost one.
+/// From this level on, an operator can shorten the grace period of a restored cluster.
 pub const LEVEL_SHORTEN_GRACE_PERIOD: u32 = 4;
 /// From this level on, the requests of a hold count in the order of `send`, its locks may be listed in any order, a
 /// grant from the queue lasts no longer than the queue position, and releasing an unknown id reports no success.
@@ -179,6 +180,6 @@ pub const LEVEL_HOLD_ORDER: u32 = 4;
 pub const LEVEL_GRANT_PRINCIPALS: u32 = 4;
 /// From this level on, the metadata and value of a request for several locks are stored once.
 pub const LEVEL_SHARED_DETAILS: u32 = 4;
-/// The highest number that a leader can raise the counters to. It leaves 2^43 numbers below 2^53, which is as far as
-/// JavaScript and Lua count exactly. Time reaches it in 2241.
+/// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
+/// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

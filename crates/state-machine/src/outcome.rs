@@ -1,4 +1,4 @@
-//! The results of commands. Every node computes the same ones.
+//! The results of commands. Every node computes identical results.
 
 use std::sync::Arc;
 
@@ -10,88 +10,84 @@ use crate::{DenialReason, FencingToken, LeaseId, Limit, LogTime, Mode};
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// `Found`, `Refound`: the cluster exists.
+    /// Result of `Found` and `Refound`: the cluster is bootstrapped.
     Founded,
-    /// `Acquire`: the caller holds the locks. A repeated send is told so too, as long as they are held.
+    /// Result of `Acquire`: the client holds the locks. Resends also return this for as long as the locks are held.
     Granted(GrantOutcome),
-    /// `Acquire`: it waits. An event tells of the grant or the end of the wait.
+    /// Result of `Acquire`: the request is queued. An event later reports the grant or the end of the wait.
     Queued(QueueOutcome),
-    /// `Acquire`: a try was refused because a lock is held. This is an ordinary outcome.
+    /// Result of `Acquire`: a try-lock was denied because a lock is held. This is a normal outcome, not an error.
     Held(HeldOutcome),
-    /// `Acquire`: this request waited or held once, and that has ended.
+    /// Result of `Acquire`: the request's earlier wait or grant has ended.
     Ended(EndedOutcome),
-    /// `CancelAcquire`, `AbandonAcquire`.
+    /// Result of `CancelAcquire` and `AbandonAcquire`.
     Cancelled(CancelOutcome),
-    /// `Release`, in the order of the command.
+    /// Result of `Release`, with one element per lock in command order.
     Released(Vec<ReleaseOutcome>),
-    /// `Renew`, in the order of the command.
+    /// Result of `Renew`, with one element per lease in command order.
     Renewed(Vec<RenewOutcome>),
-    /// `CloseLease`.
+    /// Result of `CloseLease`.
     Closed(CloseLeaseOutcome),
-    /// `Tick`, `SetLimits`, `SetLevel`, `Open`.
+    /// Result of commands that return no data, such as `Tick`, `SetLimits`, `SetLevel` and `Open`.
     Done,
-    /// Any command: it changed nothing, except what is remembered of the request id.
+    /// The command was rejected. It changed nothing, except possibly the record of its request id.
     Refused(Rejection),
-    /// `Acquire`: its wait would close a cycle of waits. This is an ordinary outcome. This attempt and earlier ones are
-    /// over, and a later one is tried anew.
+    /// Result of `Acquire`: waiting would create a cycle. This is a normal outcome, not an error. It is final for this
+    /// attempt and all earlier ones; a later attempt is evaluated afresh.
     Deadlock(Deadlock),
-    /// `OpenSession`: the session is open. A repeated command is told so too.
+    /// Result of `OpenSession`: the session is open. Also returned for a repeated command.
     Opened(OpenSessionOutcome),
-    /// `SetValue`.
+    /// Result of `SetValue`.
     ValueSet(SetValueOutcome),
-    /// `ForceRelease`, answered like the release of one lock.
+    /// Result of `ForceRelease`, in the same form as the release of a single lock.
     ForceReleased(ReleaseOutcome),
-    /// `ChangeLimits`, in the order of the command.
+    /// Result of `ChangeLimits`, with one element per change in command order.
     LimitsChanged(Vec<LimitChangeOutcome>),
-    /// `ChangeAccess`: it is as the command wants it. A repeated command is told so too.
+    /// Result of `ChangeAccess`: the change is in effect. Also returned for a repeated command.
     AccessChanged,
 }
 
-/// One limit of [`Outcome::LimitsChanged`], as it is in force for the namespace or the whole cluster.
+/// An element of [`Outcome::LimitsChanged`], with the effective values for the namespace or the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitChangeOutcome {
-    /// The limit.
     pub limit: Limit,
-    /// Its value before the command.
+    /// The value before the command.
     pub before: u64,
-    /// Its value now.
+    /// The value after the command.
     pub now: u64,
 }
 
 /// See [`Outcome::Granted`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantOutcome {
-    /// The lease that the grants hang on.
+    /// The lease to which the grants are attached.
     pub lease: LeaseId,
-    /// In the order of the acquire. The answer and the event share them.
+    /// The grants, in the order of the acquire's locks. Shared between the outcome and the event.
     pub grants: Arc<[GrantedLock]>,
-    /// The time that is left of the lease at this entry, in ms of log time.
+    /// The lease's remaining TTL as of this entry, in ms of log time.
     pub left_ms: u64,
-    /// The grant ended a wait, and its holder has not renewed the lease since. It must do so before it counts on any
-    /// time. Never for a session.
+    /// Whether the holder must renew the lease before relying on it. Set if the request was granted from the queue and
+    /// the lease has not been renewed since. Never set for a session.
     pub confirm: bool,
-    /// How many grants of the lease were ended by force so far, as in [`Renewed::Alive`]. If the holder knows of more
-    /// by now, the answer is late, and may tell of one of these grants.
+    /// The number of the lease's grants that have been force-released so far, as in [`RenewOutcome::Alive`]. If the
+    /// holder has already seen a higher count, this outcome is stale and may describe one of those grants.
     pub forced: u64,
 }
 
-/// One lock of a grant.
+/// One of the locks granted to an acquire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedLock {
-    /// Its name.
     pub name: String,
-    /// How it is held.
     pub mode: Mode,
-    /// Its fencing token.
     pub token: FencingToken,
 }
 
 /// See [`Outcome::Queued`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueOutcome {
-    /// Waiters ahead of it, in the queue that has the most.
+    /// The number of waiters ahead of the request, taking the maximum over its locks.
     pub ahead: u32,
-    /// The last moment of the wait.
+    /// The inclusive deadline of the wait.
     pub deadline: LogTime,
 }
 
@@ -100,89 +96,85 @@ pub struct QueueOutcome {
 pub struct HeldOutcome {
     /// The first lock that blocked the request.
     pub name: String,
-    /// Its holders, at most [`HOLDER_LIST_LEN_MAX`].
+    /// The holders of that lock, at most [`HOLDER_LIST_LEN_MAX`].
     pub holders: Vec<HolderView>,
-    /// The length of its queue.
+    /// The length of the lock's queue.
     pub waiters: u32,
-    /// Whether the session that asks holds the lock itself.
+    /// Whether the requesting session itself holds the lock.
     pub by_self: bool,
-    /// Log time left of a lock-delay, in ms. 0 without one.
+    /// The remaining lock delay in ms of log time, or 0 if there is none.
     pub delay_left_ms: u64,
 }
 
-/// One holder.
+/// A holder of a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderView {
-    /// Its fencing token.
     pub token: FencingToken,
-    /// Who it says it is.
+    /// The owner, as supplied by the client.
     pub owner: String,
-    /// What the grant hangs on.
     pub lease: LeaseId,
-    /// How it holds.
     pub mode: Mode,
     /// Log time since the grant, in ms.
     pub held_ms: u64,
-    /// Log time left of the lease, in ms.
+    /// The lease's remaining TTL, in ms of log time.
     pub left_ms: u64,
-    /// What it says about itself.
     pub metadata: String,
-    /// Task of the session; empty where none was named.
+    /// The task within the session, or empty if none was specified.
     pub actor: String,
-    /// Version of the value.
+    /// The version of `value`.
     pub version: u64,
-    /// Its value.
     pub value: Bytes,
-    /// The principal that acquired it, if that had a token. Empty in outcomes, which nodes of different builds exchange.
+    /// The name of the principal that acquired the lock, if an access token was used. Always empty in outcomes, which
+    /// are exchanged between nodes of different builds.
     #[serde(skip)]
     pub principal: String,
 }
 
-/// How many holders a refusal lists.
+/// The maximum number of holders listed when a try-lock is denied.
 pub const HOLDER_LIST_LEN_MAX: usize = 16;
-/// How many bytes the refusals of one entry may say of holders. After that, a refusal names only the first holder.
-/// Otherwise one entry could make hundreds of megabytes on every node, while all callers wait.
+/// The total bytes of holder details that one entry may return for denied try-locks. Beyond this, only the first holder
+/// is listed. Without the bound, one entry could allocate hundreds of megabytes on every node while all clients wait.
 pub const HOLDER_LIST_BYTES_PER_ENTRY_MAX: usize = 4 << 20;
 
 /// See [`Outcome::Ended`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedOutcome {
-    /// Why.
     pub reason: LossReason,
-    /// The first token of its grant, if it was granted.
+    /// The request's first token, if it was granted.
     pub token: Option<FencingToken>,
 }
 
-/// Why something is no longer held or awaited.
+/// The reason why a grant, lease or wait ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LossReason {
-    /// Its holder released it.
+    /// The holder released the lock.
     Released,
-    /// Its lease, or its wait, ran out in log time.
+    /// The lease or wait expired in log time.
     Expired,
-    /// Its request was cancelled.
+    /// The request was cancelled.
     Cancelled,
-    /// It was ended by force.
+    /// The grant was force-released.
     Forced,
-    /// Its lease was closed.
+    /// The lease was closed.
     LeaseClosed,
-    /// It was converted, and a grant with another token took its place.
+    /// The grant was converted and replaced by a grant with a new token.
     Converted,
 }
 
 /// See [`Outcome::Deadlock`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deadlock {
-    /// Each step waits for the lock that it names, because the next step holds it or awaits it ahead. The last step
-    /// waits for the first one, which is the refused request. At most [`DEADLOCK_CYCLE_MAX`].
+    /// The cycle, starting with the rejected request. Each step waits for a lock that the next step holds or is queued
+    /// for ahead of it, and the last step waits for the first. Has at most [`DEADLOCK_CYCLE_MAX`] steps.
     pub cycle: Vec<DeadlockStep>,
-    /// How many more steps there are. A repeated answer has only [`DEADLOCK_RECORDED_STEPS_MAX`].
+    /// The number of steps omitted from `cycle`. The outcome of a resend includes only [`DEADLOCK_RECORDED_STEPS_MAX`]
+    /// steps.
     pub more: u32,
 }
 
 impl Deadlock {
-    /// The part that is remembered for a repeated acquire. Each step can take a kilobyte, for as long as the id is
-    /// known.
+    /// Returns the prefix of the cycle that is recorded for resends. Each step can occupy a kilobyte for as long as the
+    /// request id is retained.
     #[must_use]
     pub fn to_truncated(&self) -> Self {
         let (recorded, omitted) = self.cycle.split_at(self.cycle.len().min(DEADLOCK_RECORDED_STEPS_MAX));
@@ -190,47 +182,46 @@ impl Deadlock {
     }
 }
 
-/// A request that waits, as part of a cycle.
+/// A waiting request in a deadlock cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadlockStep {
-    /// Its session. For a second upgrade without a session, the lease of its grant.
+    /// The request's session or, for a second upgrade without a session, the lease of its grant.
     pub lease: LeaseId,
-    /// Its actor. Empty for an upgrade that named none.
+    /// Empty for an upgrade without an actor.
     pub actor: String,
-    /// The owner that it names.
     pub owner: String,
-    /// The lock that it waits for.
+    /// The name of the lock that the request waits for.
     pub name: String,
 }
 
-/// The longest cycle that is searched for.
+/// The maximum length of a cycle that the search can detect.
 pub const DEADLOCK_CYCLE_MAX: usize = 64;
-/// How many steps of a cycle a repeated acquire is told.
+/// The maximum number of cycle steps recorded and returned for a resent acquire.
 pub const DEADLOCK_RECORDED_STEPS_MAX: usize = 2;
 
 /// See [`Outcome::Opened`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSessionOutcome {
-    /// The time that is left of the session at this entry, in ms of log time.
+    /// The session's remaining TTL as of this entry, in ms of log time.
     pub left_ms: u64,
 }
 
 /// See [`Outcome::ValueSet`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetValueOutcome {
-    /// The grant carries the value. A repeated command is told so too.
+    /// The value was set. Also returned for a repeated command.
     Set {
-        /// Its version.
+        /// The new version.
         version: u64,
     },
-    /// Another version is in force, so nothing was done.
+    /// The version did not match, so nothing was changed.
     Conflict {
-        /// The version in force.
+        /// The current version.
         version: u64,
     },
     /// The token is no longer current.
     NotHeld {
-        /// The reason, if it is remembered.
+        /// The reason why the grant ended, if it is still recorded.
         reason: Option<LossReason>,
     },
 }
@@ -238,21 +229,17 @@ pub enum SetValueOutcome {
 /// See [`Outcome::Cancelled`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CancelOutcome {
-    /// It waited, and the wait was ended.
+    /// The request was queued and has been removed from the queue.
     LeftQueue,
-    /// It had been granted, and the grant was ended.
+    /// The request had been granted, and the grant has been ended.
     UndidGrant,
-    /// The grant was kept. It is a convert, whose lock was held before it, or its lease was renewed. The lock is held
-    /// under this token now, and can be released or converted by it.
-    Kept {
-        /// The current token.
-        token: FencingToken,
-        /// How it is held.
-        mode: Mode,
-    },
-    /// A later attempt was applied before, so nothing was done. For an abandoned call, any other send of the request.
+    /// The grant was kept, either because it is a conversion of a lock that was already held or because its lease was
+    /// renewed. The lock can be released or converted with `token`.
+    Kept { token: FencingToken, mode: Mode },
+    /// Nothing was changed because a later attempt had already been applied or, for an abandoned call, any other send
+    /// of the request.
     Superseded,
-    /// It neither waited nor held. The attempt is recorded, and refused if it still comes.
+    /// The request was neither queued nor holding locks. The attempt is recorded and has no effect if it arrives later.
     NotFound,
 }
 
@@ -261,135 +248,122 @@ pub enum CancelOutcome {
 pub struct ReleaseOutcome {
     /// Whether this command ended the grant.
     pub released: bool,
-    /// Otherwise why the grant had ended, if that is remembered.
+    /// The reason why the grant had already ended, if it is still recorded.
     pub reason: Option<LossReason>,
-    /// Still held, because another lock of an all-or-nothing release was not.
+    /// Whether the lock was left held because another lock in an all-or-nothing release was no longer held.
     pub still_held: bool,
 }
 
-/// One lease of [`Outcome::Renewed`].
+/// The result for one lease in [`Outcome::Renewed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RenewOutcome {
-    /// Alive. So much time is left at this entry, in ms of log time.
+    /// The lease was renewed.
     Alive {
-        /// Milliseconds of log time.
+        /// The remaining TTL as of this entry, in ms of log time.
         left_ms: u64,
-        /// How many grants of the lease were ended by force so far. When this has grown, the holder must look up what
-        /// it still has before it counts on any of it. The event of the loss may be lost with its stream.
+        /// The number of the lease's grants that have been force-released so far. If it has increased, the holder must
+        /// check which locks it still holds before relying on any of them, because the event may have been lost with a
+        /// broken stream.
         forced: u64,
     },
-    /// There is no such lease.
+    /// The lease does not exist.
     Gone {
-        /// Why it ended, if that is remembered.
+        /// The reason why the lease ended, if it is still recorded.
         reason: Option<LossReason>,
     },
-    /// The new ttl lies outside the limits. The lease is as it was.
-    TtlOutOfRange {
-        /// The lowest allowed, in ms.
-        min_ms: u64,
-        /// The highest allowed, in ms.
-        max_ms: u64,
-    },
-    /// The lease is as it was: another one of an all-or-nothing renewal could not be renewed, or this one was renewed
-    /// since an exact renewal looked at it.
+    /// The new TTL is outside the limits. The lease is unchanged.
+    TtlOutOfRange { min_ms: u64, max_ms: u64 },
+    /// The lease is unchanged, either because another lease in an all-or-nothing renewal could not be renewed, or
+    /// because this exact renewal is stale.
     Untouched,
-    /// The lease is as it was: it belongs to another caller, or the caller may not use its namespace.
+    /// The lease is unchanged because it belongs to another principal or the client may not use its namespace.
     Denied,
 }
 
 /// See [`Outcome::Closed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseLeaseOutcome {
-    /// False if there was no such lease.
+    /// False if the lease did not exist.
     pub closed: bool,
-    /// Grants that ended with it.
+    /// The number of grants that ended with the lease.
     pub grants_ended: u32,
 }
 
-/// Why a command was refused. It changed nothing, except what is remembered of the request id.
+/// The reason why a command was rejected. A rejected command changes nothing, except possibly the record of its request
+/// id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// A command came before `Found`.
+    /// The cluster has not been bootstrapped yet.
     #[error("the cluster is not bootstrapped yet")]
     NotFounded,
-    /// `not_after` has passed, so the call of this command is over.
+    /// The command's `not_after` has passed, so its call has already timed out.
     #[error("the command arrived too late: its deadline was {not_after}, and the log time is now {now}")]
     TooLate {
-        /// The bound in the command.
         not_after: LogTime,
-        /// Log time at this entry.
+        /// The log time of the entry.
         now: LogTime,
     },
     /// A field of the command is malformed.
     #[error("{field}: {problem}")]
     Invalid {
-        /// The field, as in the .proto.
+        /// The field name, as in the .proto file.
         field: String,
-        /// What is wrong with it, and the limit.
+        /// A description of the problem, including any limit that was exceeded.
         problem: String,
     },
-    /// A capacity limit is reached. Releases and renewals still work. For an acquire, this attempt and earlier ones are
-    /// over, and a later one is tried anew.
+    /// A capacity limit was reached. Releases and renewals still work. For an acquire, this is final for the attempt
+    /// and all earlier ones; a later attempt is evaluated afresh.
     #[error("the {limit} limit of {max} has been reached")]
     LimitReached {
         /// Name of the limit, as in [`crate::Limits`].
         limit: String,
-        /// Its value.
         max: u64,
     },
-    /// The token belongs to another lock, or was never given out.
+    /// The token belongs to another lock or was never issued.
     #[error("token {token} was not issued for lock {name} in this namespace")]
-    WrongToken {
-        /// The token of the command.
-        token: FencingToken,
-        /// The lock of the command.
-        name: String,
-    },
-    /// The request id is known with another body.
+    WrongToken { token: FencingToken, name: String },
+    /// The request id was already used with a different body.
     #[error("request id was already used with a different body")]
     BodyMismatch,
-    /// The request id is below the mark of its client instance, so it was answered before.
+    /// The request id is below its client instance's low-water mark, so the client already has a response.
     #[error("request counter {counter} is below lowest_unanswered ({mark})")]
     AlreadyAnswered {
-        /// Counter of the refused id.
+        /// The counter of the rejected request id.
         counter: u64,
-        /// The mark.
+        /// The low-water mark.
         mark: u64,
     },
-    /// A later attempt of this request id was applied before.
+    /// A later attempt of this request id was already applied.
     #[error("attempt {attempt} was superseded by attempt {by}")]
     Superseded {
-        /// The refused attempt.
+        /// The rejected attempt.
         attempt: u32,
-        /// The last one that was applied.
+        /// The latest applied attempt.
         by: u32,
     },
-    /// The session is not open. For an acquire, this attempt and earlier ones are over.
+    /// The session is not open. For an acquire, this is final for the attempt and all earlier ones.
     #[error("session {session} is not open{}", reason_suffix(.reason))]
     NoSession {
-        /// Its id.
         session: LeaseId,
-        /// Why it ended, if that is remembered.
+        /// The reason why the session ended, if it is still recorded.
         reason: Option<LossReason>,
     },
-    /// The lock is in use with another limit of permits. For an acquire, this attempt and earlier ones are over.
+    /// The lock is in use with a different permit limit. For an acquire, this is final for the attempt and all earlier
+    /// ones.
     #[error("lock {name} has a limit of {limit} permits, but this request specifies {asked}")]
     LimitConflict {
-        /// The lock.
         name: String,
-        /// The limit in force.
+        /// The lock's current permit limit.
         limit: u32,
-        /// The limit of the request.
+        /// The permit limit in the request.
         asked: u32,
     },
-    /// The token that a convert replaces is no longer current.
+    /// The token of a conversion or hold is no longer current.
     #[error("lock {name} is no longer held with token {token}{}", reason_suffix(.reason))]
     NotHeld {
-        /// The token.
         token: FencingToken,
-        /// The lock.
         name: String,
-        /// The reason, if it is remembered.
+        /// The reason why the grant ended, if it is still recorded.
         reason: Option<LossReason>,
     },
     /// The command needs a higher format level than the cluster has, or would lower the level.
@@ -398,24 +372,24 @@ pub enum Rejection {
          raise-level` once every node supports it"
     )]
     Level {
-        /// The level that the command needs or asks for.
+        /// The level that the command requires or tries to set.
         needed: u32,
-        /// The level in force.
+        /// The cluster's current level.
         level: u32,
     },
-    /// The cluster took the place of a lost one, and has not opened yet. For an acquire, this attempt and earlier ones
-    /// are over.
+    /// The cluster was restored and has not opened yet. For an acquire, this is final for the attempt and all earlier
+    /// ones.
     #[error("the cluster was restored, and {}", describe_grace_period(*left_ms))]
     Quiet {
-        /// Log time that is left, in ms. 0: only nodes that have not joined yet are missing.
+        /// The remaining grace period, in ms of log time. 0 means that the cluster is only waiting for nodes to join.
         left_ms: u64,
     },
-    /// The caller may not do this.
+    /// The client lacks permission.
     #[error(transparent)]
     Denied(#[from] DenialReason),
 }
 
-/// When a cluster in its quiet time opens, in words for people.
+/// Returns a human-readable description of when a cluster in its grace period will start granting locks.
 #[must_use]
 pub fn describe_grace_period(left_ms: u64) -> String {
     const MINUTE: u64 = 60_000;

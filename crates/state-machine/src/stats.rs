@@ -1,13 +1,13 @@
-//! Counts for the metrics of a node.
+//! Counters for a node's metrics.
 //!
-//! They are no part of the tables. Nothing that `apply` decides depends on them, and each node has its own.
+//! They are local to each node and not part of the replicated state. No decision in `apply` depends on them.
 
 use crate::LossReason;
 
-/// Upper bounds of the buckets in [`ApplyStats::waits`], in ms of log time.
+/// Upper bounds of the buckets in [`ApplyStats::wait_histogram`], in ms of log time.
 pub const WAIT_BUCKETS_MS: [u64; 10] = [10, 50, 100, 500, 1_000, 5_000, 10_000, 30_000, 60_000, 300_000];
 
-/// What the entries that count have done.
+/// Statistics about the entries applied while collection is enabled.
 #[derive(Debug, Clone, Default)]
 pub struct ApplyStats {
     pub(crate) enabled: bool,
@@ -16,14 +16,14 @@ pub struct ApplyStats {
     cancelled: u64,
     forced: u64,
     closed: u64,
-    /// Requests that got their locks after a wait, by how long they waited. The last bucket has no bound.
+    /// The number of requests granted from the queue, bucketed by wait time. The last bucket is unbounded.
     pub wait_histogram: [u64; WAIT_BUCKETS_MS.len() + 1],
-    /// The sum of their waits, in ms of log time.
+    /// The total wait time of those requests, in ms of log time.
     pub wait_sum_ms: u64,
 }
 
 impl ApplyStats {
-    /// Leases that ended, sessions included, with the reason as a word.
+    /// Returns the number of ended leases, including sessions, labeled by reason.
     #[must_use]
     pub fn leases_ended(&self) -> [(&'static str, u64); 5] {
         [
@@ -42,7 +42,7 @@ impl ApplyStats {
             LossReason::Cancelled => &mut self.cancelled,
             LossReason::Forced => &mut self.forced,
             LossReason::LeaseClosed => &mut self.closed,
-            // The lease goes on.
+            // A conversion does not end the lease.
             LossReason::Converted => return,
         };
         *count += u64::from(self.enabled);

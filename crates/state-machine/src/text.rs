@@ -1,10 +1,10 @@
-//! Reads and checks the texts of commands.
+//! Deserialization and validation of the strings in commands.
 
 use std::fmt;
 
 use serde::de::{Deserializer, Error, Visitor};
 
-/// Whether the text contains control characters. Most texts are plain ASCII, which is checked faster.
+/// Returns whether `text` contains control characters. Has a fast path for printable ASCII, the common case.
 pub fn has_control_chars(text: &str) -> bool {
     !text.bytes().all(|byte| matches!(byte, b' '..=b'~')) && text.chars().any(char::is_control)
 }
@@ -27,8 +27,8 @@ impl Visitor<'_> for StringVisitor {
     }
 }
 
-/// For `#[serde(deserialize_with)]`: reads a text with one copy. The way in which serde reads a `String` makes bincode
-/// clear memory first and copy the text there.
+/// Deserializes a string with a single copy, for use with `#[serde(deserialize_with)]`. Serde's default `String`
+/// deserialization makes bincode zero a buffer before copying the string into it.
 pub(crate) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     deserializer.deserialize_str(StringVisitor)
 }

@@ -1,7 +1,8 @@
-//! Checks the fields of commands. Errors name them as the .proto does.
+//! Validates the fields of commands. Errors use the field names from the .proto file.
 //!
-//! `apply` runs these checks, and only its answer counts. Frontends run them first, to spare the log an entry. What is
-//! accepted can change only with the format level. The texts can change at any time, because no row contains them.
+//! The checks run by `apply` are authoritative. The APIs run them first to avoid writing a log entry for an invalid
+//! request. The set of accepted inputs can change only with the format level. Error messages can change at any time,
+//! because they are not stored in any row.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -20,7 +21,7 @@ pub(crate) fn limit_reached(limit: &str, max: u64) -> Rejection {
     Rejection::LimitReached { limit: limit.to_owned(), max }
 }
 
-/// Refuses an empty text, control characters, and more than `bytes_max` bytes.
+/// Rejects a string that is empty, contains control characters or is longer than `bytes_max` bytes.
 pub fn text(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Rejection> {
     if text.is_empty() {
         return Err(invalid(field, "must not be empty"));
@@ -33,7 +34,7 @@ fn length(field: impl Display, bytes: usize, max: usize) -> Result<(), Rejection
     if bytes <= max { Ok(()) } else { Err(invalid(field, format!("must be at most {max} bytes long, not {bytes}"))) }
 }
 
-/// The length of the list in `field`, which is also the word for its items.
+/// Checks that a list has 1 to `max` items. Error messages also use `field` as the plural noun for the items.
 pub fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     match count {
         0 => Err(invalid(field, format!("must name at least one {}", field.trim_end_matches('s')))),
@@ -42,12 +43,12 @@ pub fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     }
 }
 
-/// The name of a namespace.
+/// Validates a namespace name.
 pub fn namespace(namespace: &str) -> Result<(), Rejection> {
     text("namespace", namespace, NAMESPACE_BYTES_MAX)
 }
 
-/// The name of a caller, and the patterns of its namespaces.
+/// Validates a principal's name and namespace patterns.
 pub(crate) fn principal(name: &str, namespaces: &[String]) -> Result<(), Rejection> {
     text("name", name, ACCESS_NAME_BYTES_MAX)?;
     if !(1..=ACCESS_PATTERNS_MAX).contains(&namespaces.len()) {
@@ -66,13 +67,14 @@ pub(crate) fn principal(name: &str, namespaces: &[String]) -> Result<(), Rejecti
     Ok(())
 }
 
-/// The name of a lock that may be held already. Its length is not checked, because limits may have been lowered since.
+/// Validates the name of a lock that may already be held. The length is not checked, because the limits may have been
+/// lowered since the lock was acquired.
 pub(crate) fn existing_lock(namespace: &str, name: &str) -> Result<(), Rejection> {
     text("namespace", namespace, usize::MAX)?;
     text("name", name, usize::MAX)
 }
 
-/// The parts of an acquire that name the request.
+/// Validates the request id, attempt and low-water mark of an acquire.
 pub fn request_and_attempt(acquire: &Acquire) -> Result<(), Rejection> {
     request_id(acquire.request)?;
     if acquire.attempt == 0 {
@@ -85,12 +87,12 @@ pub fn request_and_attempt(acquire: &Acquire) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The request id of a command.
 pub fn request_id(id: RequestId) -> Result<(), Rejection> {
     if id.counter == 0 { Err(invalid("request_id.counter", "must be at least 1")) } else { Ok(()) }
 }
 
-/// The bound is the same under a session: a request that waits for one lock blocks others at its other locks (M11).
+/// Validates the wait time. The same bound applies under a session, because a request that waits for one lock blocks
+/// other requests on its remaining locks (M11).
 pub(crate) fn wait(wait: Wait, limits: &Limits) -> Result<(), Rejection> {
     match wait {
         Wait::For { wait_ms } if !(1..=limits.wait_ms_max).contains(&wait_ms) => {
@@ -101,14 +103,14 @@ pub(crate) fn wait(wait: Wait, limits: &Limits) -> Result<(), Rejection> {
     }
 }
 
-/// Checks a new acquire as far as that is possible without the tables.
+/// Runs the checks on a new acquire that do not depend on the state.
 pub(crate) fn new_acquire(new: &Acquire, limits: &Limits) -> Result<(), Rejection> {
     namespace(&new.namespace)?;
     count("locks", new.locks.len(), limits.locks_per_lease_max as usize)?;
     acquire(new, limits)
 }
 
-/// Checks the fields of an acquire, whether it is new or repeated.
+/// Validates the fields of an acquire, whether new or resent.
 pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection> {
     if let LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
         ttl(ttl_ms, limits)?;
@@ -116,7 +118,7 @@ pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection> {
     locks(&acquire.locks, limits)?;
     match acquire.lease {
         LeaseRequest::Convert { .. } => convert(acquire)?,
-        // An empty owner means that of the session.
+        // An empty owner defaults to the session's owner.
         LeaseRequest::Session { .. } if acquire.owner.is_empty() => {}
         _ => text("owner", &acquire.owner, limits.owner_bytes_max as usize)?,
     }
@@ -156,7 +158,7 @@ fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> {
 
 const DUPLICATE_MESSAGE: &str = "appears twice in this request";
 
-/// A convert names one lock and nothing that its grant has already.
+/// Checks that a conversion names exactly one lock and omits the fields that it inherits from the grant.
 fn convert(acquire: &Acquire) -> Result<(), Rejection> {
     if acquire.locks.len() != 1 {
         return Err(invalid("locks", format!("a conversion must name exactly one lock, not {}", acquire.locks.len())));
@@ -186,17 +188,15 @@ pub(crate) fn ttl_out_of_range(ttl_ms: u64, min_ms: u64, max_ms: u64) -> Rejecti
     invalid("ttl_ms", format!("{ttl_ms} is not between {min_ms} and {max_ms}"))
 }
 
-/// The value of a grant.
 pub fn value(value: &[u8], limits: &Limits) -> Result<(), Rejection> {
     length("value", value.len(), limits.value_bytes_max as usize)
 }
 
-/// The reason of a forced release.
 pub fn force_release_reason(reason: &str, limits: &Limits) -> Result<(), Rejection> {
     text("reason", reason, limits.reason_bytes_max as usize)
 }
 
-/// What a client chooses for a session, except its id.
+/// Validates the fields of a new session, except its id.
 pub fn open_session(open: &OpenSession, limits: &Limits) -> Result<(), Rejection> {
     namespace(&open.namespace)?;
     ttl(open.ttl_ms, limits)?;
@@ -212,7 +212,7 @@ pub(crate) fn release(release: &Release) -> Result<(), Rejection> {
     release_list(&release.locks)
 }
 
-/// The list of a release.
+/// Validates the list of locks in a release.
 pub fn release_list(locks: &[HeldLock]) -> Result<(), Rejection> {
     count("locks", locks.len(), RELEASES_MAX)?;
     let mut tokens = BTreeSet::new();
@@ -225,7 +225,7 @@ pub fn release_list(locks: &[HeldLock]) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The leases of a renewal.
+/// Validates the list of leases in a renewal.
 pub fn renewals(leases: &[RenewLease]) -> Result<(), Rejection> {
     count("leases", leases.len(), RENEWALS_MAX)?;
     let Some(index) = leases.iter().position(|renewal| renewal.exact.is_some() && renewal.ttl_ms.is_none()) else {

@@ -1,4 +1,4 @@
-//! What the tables answer to readers. Times are relative to the log time of the applied state.
+//! Types returned by reads of the state. Durations are relative to the log time of the applied state.
 
 use std::sync::Arc;
 
@@ -6,34 +6,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Attempt, EndedOutcome, FencingToken, GrantOutcome, HolderView, LeaseId, LossReason, Mode, RequestId};
 
-/// One lock as readers see it.
+/// A read-only view of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockView {
-    /// Namespace.
     pub namespace: String,
-    /// Name.
     pub name: String,
-    /// In grant order.
+    /// The holders, in grant order.
     pub holders: Vec<HolderView>,
-    /// How many hold it: `holders` may have only the first of them.
+    /// The total number of holders. `holders` may be truncated.
     pub holder_count: usize,
-    /// In queue order.
+    /// The waiters, in queue order.
     pub waiters: Vec<WaiterView>,
-    /// The length of its queue: `waiters` may hold only its head.
+    /// The total number of waiters. `waiters` may be truncated.
     pub waiter_count: usize,
-    /// Log time left of its lock-delay, in ms; 0 without one.
+    /// The remaining lock delay in ms of log time, or 0 if there is none.
     pub delay_left_ms: u64,
-    /// How it was last lost.
+    /// The most recent loss of the lock.
     pub last_lost: Option<LossView>,
 }
 
-/// A delay keeps the lock from others until its end is applied.
+/// Subtracts `ms` from a remaining lock delay. An active delay never drops below 1 ms, because it blocks the lock until
+/// an entry ends it.
 fn advance_delay(left_ms: u64, ms: u64) -> u64 {
     left_ms.saturating_sub(ms).max(left_ms.min(1))
 }
 
 impl LockView {
-    /// The same lock so many ms later, if nothing happened to it since.
+    /// Returns the view as it would be `ms` later, assuming no other changes.
     #[must_use]
     pub fn advanced_by(mut self, ms: u64) -> Self {
         for holder in &mut self.holders {
@@ -50,51 +49,47 @@ impl LockView {
     }
 }
 
-/// A lock that is waited for. Those with the longest wait come first.
+/// A lock with waiters. Ordered so that the lock with the longest wait sorts first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ContendedLock {
-    /// The number of the request that has waited longest. Later requests have greater numbers.
+    /// The id of the waiter that has waited longest. Later waiters have greater ids.
     pub oldest_waiter: u64,
-    /// Name. A request can wait for several locks.
+    /// The lock name. Breaks ties, since one request can wait for several locks.
     pub name: String,
-    /// Namespace. All locks of a request share it, so it never decides the order.
+    /// Never affects the order, because all locks of a request share a namespace.
     pub namespace: Arc<str>,
 }
 
 /// A grant together with its lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantView {
-    /// Namespace of the lock.
     pub namespace: String,
-    /// Name of the lock.
     pub name: String,
-    /// The grant.
     pub holder: HolderView,
-    /// Length of the lock's queue.
     pub waiter_count: usize,
 }
 
-/// Who has a lock, in short: what an unlock by owner compares.
+/// A summary of a lock's holders, used to release by owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HolderSummary {
-    /// Nobody: an acquire would get it, but for waiters that come before.
+    /// The lock has no holder. An acquire would succeed unless there are waiters ahead of it.
     Free,
-    /// Nobody, and nobody gets it for so long: its lock-delay, in ms of log time.
+    /// The lock has no holder but cannot be acquired until its lock delay ends.
     Delayed {
-        /// Log time left, in ms.
+        /// The remaining lock delay, in ms of log time.
         left_ms: u64,
     },
-    /// One holder, in mode [`Mode::Exclusive`].
+    /// The lock has a single holder in [`Mode::Exclusive`].
     Exclusive(ExclusiveHolder),
-    /// Holders in another mode, so many.
+    /// The lock is held in shared or permit mode.
     NonExclusive {
-        /// At least 1.
+        /// The number of holders, at least 1.
         holders: usize,
     },
 }
 
 impl HolderSummary {
-    /// The same so many ms later, if nothing happened since.
+    /// Returns the summary as it would be `ms` later, assuming no other changes.
     #[must_use]
     pub fn advanced_by(mut self, ms: u64) -> Self {
         match &mut self {
@@ -106,92 +101,81 @@ impl HolderSummary {
     }
 }
 
-/// See [`HolderSummary::One`].
+/// See [`HolderSummary::Exclusive`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExclusiveHolder {
-    /// The grant. Owner and lease are the same as long as the token is current.
+    /// Identifies the grant. The owner and lease do not change while the token is current.
     pub token: FencingToken,
-    /// Who it says it is.
+    /// The owner, as supplied by the client.
     pub owner: String,
-    /// What the grant hangs on.
     pub lease: LeaseId,
-    /// Whether that is a session, or a lease of the grant's own.
+    /// Whether the lease is a session rather than the grant's own lease.
     pub is_session: bool,
-    /// Grants that hang on the lease, this one included.
+    /// The number of grants attached to the lease, including this one.
     pub lease_grant_count: usize,
-    /// Log time left of the lease, in ms.
+    /// The lease's remaining TTL, in ms of log time.
     pub left_ms: u64,
-    /// See [`crate::StateMachine::renewals`].
+    /// See [`crate::StateMachine::renewal_count`].
     pub renewal_count: u32,
 }
 
-/// How a lock was lost. A conversion is no loss.
+/// A record of how a grant ended. Conversions are not recorded as losses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossView {
-    /// The token that it was held under.
     pub token: FencingToken,
-    /// Why.
     pub reason: LossReason,
-    /// What a forced release said; empty otherwise.
+    /// The reason given for a force-release; empty otherwise.
     pub note: String,
-    /// Log time since, in ms.
+    /// Log time since the loss, in ms.
     pub ago_ms: u64,
 }
 
-/// One waiter.
+/// A request in a lock's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaiterView {
-    /// From 1.
+    /// The position in the queue, starting at 1.
     pub position: u32,
-    /// Its request.
     pub request: RequestId,
-    /// Who it says it is.
+    /// The owner, as supplied by the client.
     pub owner: String,
-    /// How it wants to hold.
     pub mode: Mode,
-    /// Log time since it queued, in ms.
+    /// Log time since the request was queued, in ms.
     pub waited_ms: u64,
-    /// Log time left of its wait, in ms.
+    /// Log time until the wait's deadline, in ms.
     pub left_ms: u64,
-    /// Its session, or the lease of the grant that it converts.
+    /// The request's session, or the lease of the grant being converted.
     pub lease: Option<LeaseId>,
-    /// Task of the session; empty where none was named.
+    /// The task within the session, or empty if none was specified.
     pub actor: String,
-    /// What it says about itself.
     pub metadata: String,
-    /// The token of the grant that it would convert.
+    /// The token of the grant being converted, if any.
     pub converted_token: Option<FencingToken>,
 }
 
-/// One session.
+/// A read-only view of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionView {
-    /// Its id.
     pub session: LeaseId,
-    /// Namespace of its locks.
     pub namespace: String,
-    /// Who opened it.
     pub owner: String,
-    /// What it says about itself.
     pub metadata: String,
-    /// Its time to live, in ms.
     pub ttl_ms: u64,
-    /// Log time left, in ms.
+    /// The remaining TTL, in ms of log time.
     pub left_ms: u64,
-    /// Log time since it was opened, in ms.
+    /// Log time since the session was opened, in ms.
     pub open_ms: u64,
-    /// What hangs on it, in token order: the first [`LISTED_MAX`](crate::LISTED_MAX).
+    /// The session's first [`LISTED_MAX`](crate::LISTED_MAX) grants, in token order.
     pub grants: Vec<SessionGrantView>,
-    /// How many hang on it.
+    /// The total number of grants.
     pub grant_count: usize,
-    /// Its waiting requests, with those that would convert a grant of it.
+    /// The number of queued requests, including upgrades of the session's grants.
     pub waits: usize,
-    /// Grants under it that were ended by force since it was opened.
+    /// The number of grants force-released since the session was opened.
     pub forced: u64,
 }
 
 impl SessionView {
-    /// The same session so many ms later, if nothing happened to it since.
+    /// Returns the view as it would be `ms` later, assuming no other changes.
     #[must_use]
     pub fn advanced_by(mut self, ms: u64) -> Self {
         (self.open_ms, self.left_ms) = (self.open_ms + ms, self.left_ms.saturating_sub(ms));
@@ -199,38 +183,34 @@ impl SessionView {
     }
 }
 
-/// One lock that a session holds.
+/// A lock held by a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionGrantView {
-    /// The lock.
     pub name: String,
-    /// How it is held.
     pub mode: Mode,
-    /// Its fencing token.
     pub token: FencingToken,
 }
 
-/// Whether a token is current.
+/// The status of a fencing token for a given lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenView {
-    /// It is the token of a grant of this lock.
+    /// The token belongs to a current grant of the lock.
     Current {
-        /// How the lock is held under it.
         mode: Mode,
-        /// Log time left of its lease, in ms.
+        /// The lease's remaining TTL, in ms of log time.
         left_ms: u64,
     },
-    /// It was a token once, of this lock or of one that is forgotten.
+    /// The token's grant has ended. If there is no record of it, the token may have belonged to another lock.
     Ended {
-        /// How it was lost, where remembered.
+        /// Details of the loss, if it is still recorded.
         loss: Option<LossView>,
     },
-    /// It is, or was last known as, another lock's, or was never given out.
+    /// The token was never issued, or is known to belong to another lock.
     Invalid,
 }
 
 impl TokenView {
-    /// The same so many ms later, if nothing happened since.
+    /// Returns the view as it would be `ms` later, assuming no other changes.
     #[must_use]
     pub fn advanced_by(mut self, ms: u64) -> Self {
         match &mut self {
@@ -242,73 +222,69 @@ impl TokenView {
     }
 }
 
-/// What became of a request id, for calls that may have missed their event (after a snapshot install).
+/// The status of a request id, for calls that may have missed their event because a snapshot was installed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestView {
-    /// Never applied, or forgotten.
+    /// The request was never applied, was rejected, or is no longer recorded.
     Unknown,
-    /// Waits.
+    /// The request is queued.
     Waiting {
-        /// The attempt applied last.
+        /// The latest applied attempt.
         attempt: Attempt,
     },
-    /// Holds.
+    /// The request holds locks.
     Granted {
-        /// The attempt applied last.
+        /// The latest applied attempt.
         attempt: Attempt,
-        /// What it holds, with the time left now.
+        /// The grants, with the current remaining TTL.
         granted: GrantOutcome,
     },
-    /// Held or waited once.
+    /// The request's wait or grant has ended.
     Ended {
-        /// The attempt applied last.
+        /// The latest applied attempt.
         attempt: Attempt,
-        /// Why it ended.
         ended: EndedOutcome,
     },
 }
 
-/// How much a state has in its tables.
+/// The number of rows in the main tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableSizes {
-    /// Locks that are held, each as often as it is.
+    /// Grants. A lock with several holders counts once per holder.
     pub grants: usize,
-    /// Requests that wait.
+    /// Queued requests.
     pub waits: usize,
-    /// Locks that are held or awaited.
+    /// Locks that are held or have waiters.
     pub locks: usize,
-    /// Leases, sessions included.
+    /// Leases, including sessions.
     pub leases: usize,
     /// Open sessions.
     pub sessions: usize,
 }
 
 impl TableSizes {
-    /// What takes most of the memory: grants and waits.
+    /// Returns the total number of grants and waits, which account for most of the memory use.
     #[must_use]
     pub fn grants_and_waits(&self) -> usize {
         self.grants + self.waits
     }
 }
 
-/// How full a limit of the whole cluster is.
+/// The usage of a cluster-wide limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterUsage {
-    /// Its name, as in refusals.
+    /// The name of the limit, as it appears in rejections.
     pub limit: &'static str,
-    /// How much there is.
     pub used: u64,
-    /// Its value.
     pub max: u64,
 }
 
-/// How full a namespace is.
+/// The lease usage of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamespaceUsage {
-    /// Its name.
     pub namespace: Arc<str>,
-    /// Its leases, with those that its waiters will make.
+    /// The number of leases, including those that the namespace's waiters will create.
     pub leases: u64,
-    /// The limit `leases_max` that is in force for it.
+    /// The namespace's effective `leases_max` limit.
     pub leases_max: u64,
 }

@@ -1,6 +1,6 @@
-//! Structure from bytes: what the fuzzer mutates are choices, and bytes that run out choose the first of everything.
+//! Turns fuzzer input into structured choices. Once the input is exhausted, every choice selects the first option.
 
-/// Reads choices off a string of bytes.
+/// Reads choices from a byte string.
 pub struct Choices<'a>(&'a [u8]);
 
 impl<'a> Choices<'a> {
@@ -18,12 +18,12 @@ impl<'a> Choices<'a> {
         *first
     }
 
-    /// 0 to `bound - 1`.
+    /// Returns a value in `0..bound`.
     pub fn byte_below(&mut self, bound: u8) -> u8 {
         self.byte() % bound
     }
 
-    /// True in one of `n` bytes, and not for 0.
+    /// Returns true for about one in `n` byte values. A zero byte yields false.
     pub fn one_in(&mut self, n: u8) -> bool {
         self.byte_below(n) == n - 1
     }
@@ -32,7 +32,7 @@ impl<'a> Choices<'a> {
         options[usize::from(self.byte()) % options.len()]
     }
 
-    /// At most `bound` bytes.
+    /// Consumes up to `bound` bytes.
     pub fn take(&mut self, bound: usize) -> &'a [u8] {
         let (head, tail) = self.0.split_at(bound.min(self.0.len()));
         self.0 = tail;
@@ -43,7 +43,7 @@ impl<'a> Choices<'a> {
         std::mem::take(&mut self.0)
     }
 
-    /// Mostly what `usual` allows, sometimes the ends of the range, sometimes anything.
+    /// Returns a number that is usually within `typical`, sometimes a boundary value, and sometimes arbitrary.
     pub fn number(&mut self, typical: std::ops::RangeInclusive<u64>) -> u64 {
         match self.byte_below(16) {
             0..=12 => {

@@ -1,4 +1,4 @@
-//! What `leasehold debug log` prints, as the checker reads it.
+//! Fuzzes the checker's parser for the output of `leasehold debug log`.
 
 use leasehold_state_machine::EntryId;
 

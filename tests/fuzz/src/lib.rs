@@ -1,7 +1,7 @@
-//! What the fuzz targets share, and those whose subject is public. Private decoders have theirs in `fuzzing` of their
-//! crate.
+//! Code shared by the fuzz targets, and the targets for public APIs. Targets for private decoders live in the `fuzzing`
+//! module of their crate.
 
-// As the tests of the workspace know it.
+// Included under the same name that the workspace's tests use.
 #[path = "../../testkit/src/dump.rs"]
 #[allow(dead_code)]
 mod dump;
@@ -18,15 +18,15 @@ use std::alloc::System;
 use cap::Cap;
 use replay::Target;
 
-/// What one input may hold in memory: above the largest message, snapshot row and log entry, and far below what a
-/// length field can announce.
+/// Heap limit for one input. It is above the largest message, snapshot row and log entry, and far below what a length
+/// field can claim.
 const HEAP_BYTES_MAX: usize = 256 << 20;
 
-/// Past the bound an allocation fails, which ends the process: the fuzzer keeps the input.
+/// An allocation beyond the limit fails and aborts the process, so the fuzzer saves the input.
 #[global_allocator]
 static HEAP: Cap<System> = Cap::new(System, HEAP_BYTES_MAX);
 
-/// All targets, of all crates.
+/// Returns the targets of all crates.
 pub fn targets() -> Vec<Target> {
     let lists = [
         state_machine::TARGETS,
@@ -40,11 +40,12 @@ pub fn targets() -> Vec<Target> {
     lists.concat()
 }
 
-/// What the target of this name does with an input. Found when the program is compiled, so that it holds nothing of the
-/// others.
+/// Returns the entry point of the target called `name`. The lookup happens at compile time, so that a binary contains
+/// no code from other targets.
 ///
 /// # Panics
-/// When there is none.
+///
+/// Panics if there is no such target.
 #[must_use]
 pub const fn run_of(targets: &[Target], name: &str) -> fn(&[u8]) -> bool {
     let mut index = 0;
@@ -65,7 +66,7 @@ const fn bytes_eq(one: &[u8], other: &[u8]) -> bool {
     index == one.len() && index == other.len()
 }
 
-/// The program of one target.
+/// Defines the fuzzer binary for one target.
 #[macro_export]
 macro_rules! program {
     ($targets:path, $name:literal) => {

@@ -1,13 +1,13 @@
-//! Runs what is kept of a target's inputs, and the seeds that the code makes, without a fuzzer.
+//! Replays each target's saved corpus and generated seeds without a fuzzer.
 
 use std::fs;
 use std::path::Path;
 
-/// A fuzz target: its name, what it does with an input (whether the input was understood), and inputs made from real
-/// data.
+/// A fuzz target: its name, an entry point that returns whether the input was accepted, and a function that generates
+/// seeds from real data.
 pub(crate) type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
-/// Tells which input it was, should a target panic.
+/// Prints which input was running if a target panics.
 struct PanicReporter<'a>(&'a str, String);
 
 impl Drop for PanicReporter<'_> {
@@ -18,7 +18,8 @@ impl Drop for PanicReporter<'_> {
     }
 }
 
-/// Runs seeds and corpora. Seeds are real data: all of them are understood, whatever the version of their encoding.
+/// Runs the seeds and the corpus of each target. Seeds are real data, so every seed must be accepted, regardless of the
+/// encoding version.
 pub(crate) fn replay(fuzz_dir: &Path, targets: &[Target]) {
     for (name, run, seeds) in targets {
         let seeds = seeds();

@@ -1,5 +1,5 @@
-//! Writes the seeds of every target to the folder TARGET in $SEEDS: real data, encoded as this build does. Linked like
-//! a target, because everything here is compiled for the fuzzer.
+//! Writes each target's seeds to `$SEEDS/TARGET`. The seeds are real data in this build's encoding. The program is
+//! linked like a fuzz target because everything in this workspace is compiled for the fuzzer.
 
 #![no_main]
 

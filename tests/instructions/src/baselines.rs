@@ -1,4 +1,4 @@
-//! The committed file: what each benchmark took when the baselines were made, and what made the program then.
+//! The checked-in baselines: the instruction count of each benchmark, and the toolchain that produced the counts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,72 +12,74 @@ const FILE_HEADER: &str = "\
 # Written by: cargo instructions --renew. Lower them whenever they can be; raise one only in a commit that says why.
 ";
 
-/// `baselines.toml`.
+/// The contents of `baselines.toml`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Baselines {
-    /// By so many percent a count may differ from its baseline.
+    /// Allowed deviation of a count from its baseline, in percent.
     pub tolerance_percent: f64,
-    /// What the counts depend on beside the code.
+    /// The toolchain that produced the baselines.
     pub made_with: Toolchain,
-    /// By name of the benchmark.
+    /// The baseline for each benchmark, by name.
     pub instructions_per_operation: BTreeMap<String, f64>,
 }
 
-/// What makes the machine code that is counted.
+/// The tools and libraries that affect instruction counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Toolchain {
-    /// First line of `rustc -V`. Of another one all counts differ.
+    /// First line of `rustc -V`. A different compiler changes all counts.
     pub rustc: String,
-    /// Target triple. Of another one all counts differ.
+    /// Target triple. A different target changes all counts.
     pub target: String,
-    /// First line of `cc --version`: the compiler of the allocator.
+    /// First line of `cc --version`. The C compiler builds the allocator.
     pub cc: String,
-    /// First line of `ldd --version`: memory is copied and compared by the C library.
+    /// First line of `ldd --version`. The C library implements memory copies and comparisons.
     pub libc: String,
-    /// What `valgrind --version` prints.
+    /// Output of `valgrind --version`.
     pub valgrind: String,
 }
 
-/// The file of the baselines cannot be used.
+/// An error from reading or writing the baselines file.
 #[derive(Debug, thiserror::Error)]
 pub enum BaselinesError {
-    /// Not read or written.
+    /// The file could not be read or written.
     #[error("{}: {error}", path.display())]
     Io {
-        /// The file.
+        /// Path of the baselines file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// Not what it should be.
+    /// The file could not be parsed.
     #[error("{}: {error}", path.display())]
     Malformed {
-        /// The file.
+        /// Path of the baselines file.
         path: PathBuf,
-        /// Where and why.
+        /// The parse error, including its location.
         error: toml::de::Error,
     },
-    /// Cannot be written as TOML.
+    /// The baselines could not be serialized as TOML.
     #[error("the baselines cannot be written: {0}")]
     Encode(#[from] toml::ser::Error),
 }
 
 impl Baselines {
-    /// Reads the file.
+    /// Reads the baselines from `path`.
     ///
     /// # Errors
-    /// When it is not there or malformed.
+    ///
+    /// Returns an error if the file is missing or malformed.
     pub fn read(path: &Path) -> Result<Self, BaselinesError> {
         let text = fs::read_to_string(path).map_err(|error| BaselinesError::Io { path: path.to_owned(), error })?;
         toml::from_str(&text).map_err(|error| BaselinesError::Malformed { path: path.to_owned(), error })
     }
 
-    /// Writes the file, with a head that says what it is.
+    /// Writes the baselines to `path`, preceded by a header comment.
     ///
     /// # Errors
-    /// When it cannot be written.
+    ///
+    /// Returns an error if the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), BaselinesError> {
         let text = format!("{FILE_HEADER}{}", toml::to_string(self)?);
         fs::write(path, text).map_err(|error| BaselinesError::Io { path: path.to_owned(), error })
@@ -85,13 +87,13 @@ impl Baselines {
 }
 
 impl Toolchain {
-    /// Whether counts of the two can be compared: the same compiler, for the same target.
+    /// Returns whether counts from the two toolchains are comparable, which requires the same Rust compiler and target.
     #[must_use]
     pub fn is_comparable(&self, other: &Self) -> bool {
         self.rustc == other.rustc && self.target == other.target
     }
 
-    /// What differs, one a line: the name, what the baselines were made with, what there is here.
+    /// Returns one line for each component that differs, with its name, baseline version and current version.
     #[must_use]
     pub fn differences(&self, current: &Self) -> Vec<String> {
         let all = [

@@ -1,71 +1,72 @@
-//! Runs one benchmark of a program under callgrind.
+//! Runs one benchmark under callgrind.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::process::Command;
 
-/// Functions whose name contains this, and all that they call, are counted; nothing else is. In the program there is
-/// one of them.
+/// Only functions whose name contains this string, and their callees, are counted. The binary has exactly one such
+/// function.
 const COUNTED_FUNCTION: &str = "counted_region";
 
-/// The C library copies and compares memory in steps as large as the processor allows: with AVX, `encode/batch` takes
-/// 14 % less. valgrind shows it the processor that is there, so this tells it to use only what every x86-64 has. The C
-/// library ignores names that it does not know.
+/// Restricts glibc to the CPU features that every x86-64 processor has. valgrind exposes the host's features, and glibc
+/// uses the widest available instructions to copy and compare memory: with AVX, `encode/batch` takes 14% fewer
+/// instructions. glibc ignores unknown feature names.
 const BASELINE_CPU_TUNABLES: &str = "glibc.cpu.hwcaps=-AVX512F,-AVX512VL,-AVX512BW,-AVX2,-AVX2_Usable,-AVX,-AVX_Fast_Unaligned_Load,-BMI2,\
                                -ERMS,-FSRM,-SSE4_2,-SSE4_1,-SSSE3,-Fast_Unaligned_Copy";
 
-/// What one run counted.
+/// The result of one benchmark run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InstructionCount {
-    /// Instructions between the calls of the counted function and their ends.
+    /// Instructions executed inside the counted function.
     pub instructions: u64,
-    /// Operations that the benchmark did there; at least 1.
+    /// Operations performed inside the counted function. At least 1.
     pub operations: u64,
 }
 
 impl InstructionCount {
-    /// Instructions per operation.
+    /// Returns the number of instructions per operation.
     #[must_use]
     pub fn per_operation(&self) -> f64 {
         self.instructions as f64 / self.operations as f64
     }
 }
 
-/// Nothing could be counted.
+/// An error that prevented a benchmark from being counted.
 #[derive(Debug, thiserror::Error)]
 pub enum CountError {
-    /// valgrind could not be started, or what it wrote not be read.
+    /// valgrind could not be started, or its output could not be read.
     #[error("valgrind: {0}")]
     Io(#[from] io::Error),
     /// The benchmark failed.
     #[error("benchmark {name} failed under valgrind ({status}):\n{stderr}")]
     Failed {
-        /// Of the benchmark.
+        /// Name of the benchmark.
         name: String,
-        /// How it ended.
+        /// Exit status of the process.
         status: std::process::ExitStatus,
-        /// What valgrind and it wrote.
+        /// Standard error of valgrind and the benchmark.
         stderr: String,
     },
-    /// The program did not say how much it did.
+    /// The benchmark did not report its operation count.
     #[error("benchmark {name} printed no line \"operations N\" with N of at least 1")]
     NoOperations {
-        /// Of the benchmark.
+        /// Name of the benchmark.
         name: String,
     },
-    /// The counted function was not met.
+    /// The counted function was never entered.
     #[error("benchmark {name}: callgrind counted nothing: was the function {COUNTED_FUNCTION} inlined or renamed?")]
     NothingCounted {
-        /// Of the benchmark.
+        /// Name of the benchmark.
         name: String,
     },
 }
 
-/// Counts one benchmark: runs `program --run NAME` under valgrind.
+/// Counts the instructions of one benchmark by running `program --run NAME` under valgrind.
 ///
 /// # Errors
-/// When valgrind cannot be started, the benchmark fails, or nothing was counted.
+///
+/// Returns an error if valgrind cannot be started, the benchmark fails, or nothing was counted.
 pub fn count_instructions(program: &Path, name: &str) -> Result<InstructionCount, CountError> {
     let dir = tempfile::tempdir()?;
     let out = dir.path().join("callgrind.out");
@@ -74,7 +75,7 @@ pub fn count_instructions(program: &Path, name: &str) -> Result<InstructionCount
     let mut command = Command::new("valgrind");
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.env("GLIBC_TUNABLES", BASELINE_CPU_TUNABLES);
-    // The allocator gives memory back after some time, which is the only thing in the program that a clock decides.
+    // Disable the allocator's delayed purging, which is the only time-dependent behavior in the program.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     command.args(["-q", "--tool=callgrind"]).arg(format!("--toggle-collect=*{COUNTED_FUNCTION}*")).arg(out_option);
     let output = command.arg(program).args(["--run", name]).output()?;
@@ -91,20 +92,21 @@ pub fn count_instructions(program: &Path, name: &str) -> Result<InstructionCount
     Ok(InstructionCount { instructions, operations })
 }
 
-/// The number on the first line that begins with `key`.
+/// Parses the number on the first line that starts with `key`.
 fn parse_number_after(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key))?.trim().parse().ok()
 }
 
-/// The version of valgrind.
+/// Returns the valgrind version.
 ///
 /// # Errors
-/// When there is none.
+///
+/// Returns an error if valgrind cannot be started.
 pub fn valgrind_version() -> io::Result<String> {
     version_line("valgrind")
 }
 
-/// The version of the C library.
+/// Returns the version of the C library.
 #[must_use]
 pub fn libc_version() -> String {
     version_line("ldd").unwrap_or_else(|_| "unknown".to_owned())

@@ -1,34 +1,35 @@
-//! What a count is worth beside its baseline.
+//! Compares instruction counts with their baselines.
 
 use crate::RENEW_COMMAND;
 
-/// Of one benchmark.
+/// The result of comparing one benchmark with its baseline.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Verdict {
-    /// Within the tolerance.
+    /// The count is within the tolerance.
     WithinTolerance,
-    /// Above the tolerance: the code became slower. The only verdict on a count that fails.
+    /// The count exceeds the baseline by more than the tolerance. This fails the run.
     Slower {
         /// Percent above the baseline.
         by_percent: f64,
     },
-    /// Below the tolerance: the baseline should follow, or the next who takes it back is not noticed.
+    /// The count is below the baseline by more than the tolerance. The baseline should be lowered, or a later
+    /// regression would go unnoticed.
     Faster {
         /// Percent below the baseline.
         by_percent: f64,
     },
-    /// The committed file does not know this benchmark: fails.
+    /// The baselines file has no entry for this benchmark. This fails the run.
     NoBaseline,
 }
 
 impl Verdict {
-    /// Whether it fails the run.
+    /// Returns whether this verdict fails the run.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         matches!(self, Self::Slower { .. } | Self::NoBaseline)
     }
 
-    /// What is to be done, for people; None where nothing is.
+    /// Returns a message that explains what to do, or `None` if no action is needed.
     #[must_use]
     pub fn message(&self, name: &str, baseline: Option<f64>, measured: f64, tolerance_percent: f64) -> Option<String> {
         let baseline = baseline.unwrap_or_default();
@@ -63,7 +64,7 @@ pub fn compare_to_baseline(baseline: Option<f64>, measured: f64, tolerance_perce
     }
 }
 
-/// How far apart several counts of one benchmark are, in percent of the least; 0 for none.
+/// Returns the range of `counts` as a percentage of their minimum, or 0 if there are none.
 #[must_use]
 pub fn spread_percent(counts: &[f64]) -> f64 {
     let min = counts.iter().copied().fold(f64::INFINITY, f64::min);

@@ -1,9 +1,10 @@
-//! A guard against getting slower: instructions that hot paths take on fixed inputs, against committed baselines.
+//! Guards against performance regressions by comparing the instruction counts of hot paths on fixed inputs with
+//! checked-in baselines.
 //!
-//! Times on shared machines are noise; the number of instructions is not. The program of this crate runs itself under
-//! `valgrind --tool=callgrind`, one process per benchmark, and compares what was counted with `baselines.toml`. The
-//! benchmarks are in the program and need the feature `counted`; how they are counted and judged is here, where tests
-//! reach it. docs/development.md has the rules.
+//! Timings on shared machines are noisy, but instruction counts are stable. This crate's binary runs itself under
+//! `valgrind --tool=callgrind`, one process per benchmark, and compares the counts with `baselines.toml`. The
+//! benchmarks live in the binary and require the `counted` feature. The counting and comparison logic lives in this
+//! library so that it can be tested. See docs/development.md for the policy.
 
 mod baselines;
 mod callgrind;
@@ -13,5 +14,5 @@ pub use baselines::{Baselines, BaselinesError, Toolchain};
 pub use callgrind::{CountError, InstructionCount, count_instructions, libc_version, valgrind_version};
 pub use comparison::{Verdict, compare_to_baseline, spread_percent};
 
-/// The command that renews the baselines.
+/// The command that updates the baselines.
 pub const RENEW_COMMAND: &str = "cargo instructions --renew";

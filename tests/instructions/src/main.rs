@@ -1,7 +1,7 @@
-//! Counts the instructions of the benchmarks under callgrind, and compares them with the committed baselines.
+//! Counts the instructions of the benchmarks under callgrind and compares them with the checked-in baselines.
 //!
-//! Exit code: 0 all within the tolerance or below it, or not comparable; 1 a benchmark takes more; 2 nothing could be
-//! counted.
+//! Exits with 0 if no count exceeds the tolerance or the baselines are not comparable, 1 if a benchmark regressed, and
+//! 2 if counting failed.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it counted")]
 
@@ -18,30 +18,30 @@ use leasehold_instructions::{
     valgrind_version,
 };
 
-/// As in the product.
+/// The same allocator as in the `leasehold` binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Several counts of one benchmark may differ by so much. They are equal but for what the allocator does with
-/// addresses.
+/// Maximum spread between repeated counts of one benchmark. They differ only through address-dependent behavior in the
+/// allocator.
 const SPREAD_PERCENT_MAX: f64 = 0.1;
 
 /// Counts instructions per operation and compares them with the baselines.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Writes what is counted into the baselines.
+    /// Writes the measured counts to the baselines file.
     #[arg(long)]
     renew: bool,
-    /// Counts each benchmark so often, and fails when the counts differ by more than 0.1 %.
+    /// Runs each benchmark this many times, and fails if the counts differ by more than 0.1%.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     times: u32,
-    /// The file of the baselines.
+    /// Path of the baselines file.
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/baselines.toml"))]
     baselines: PathBuf,
-    /// Runs one benchmark, under whatever this runs under, and prints how many operations it did.
+    /// Runs one benchmark in this process and prints its operation count.
     #[arg(long, value_name = "BENCHMARK", hide = true, exclusive = true)]
     run: Option<String>,
-    /// Counts these benchmarks only.
+    /// Counts only these benchmarks.
     benchmark: Vec<String>,
 }
 
@@ -61,9 +61,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a benchmark on a thread of its own. Where the stack of the first thread begins depends on the path of the
-/// program and on the environment, and how many steps it takes to copy memory depends on where it lies (0.7 % of
-/// `decode/batch`).
+/// Runs a benchmark on its own thread. The main thread's stack address depends on the program path and the environment,
+/// and the cost of copying memory depends on alignment (0.7% of `decode/batch`).
 fn run_benchmark(benchmark: &'static Benchmark) -> anyhow::Result<bool> {
     let operations = std::thread::spawn(benchmark.run).join();
     println!("operations {}", operations.map_err(|_| anyhow!("benchmark {} panicked", benchmark.name))?);
@@ -78,7 +77,7 @@ fn find_benchmark(name: &str) -> anyhow::Result<&'static Benchmark> {
     })
 }
 
-/// Counts and compares, or renews. False: the run failed.
+/// Counts the selected benchmarks, then checks or updates the baselines. Returns false if the check failed.
 fn count_all(arguments: &Arguments) -> anyhow::Result<bool> {
     let made_with = Toolchain {
         rustc: env!("MADE_WITH_RUSTC").to_owned(),
@@ -104,7 +103,7 @@ fn count_all(arguments: &Arguments) -> anyhow::Result<bool> {
     Ok(compare_with_baselines(arguments, &baselines, &made_with, &counts))
 }
 
-/// Counts one benchmark so many times; the least of the counts.
+/// Counts one benchmark `times` times and returns the minimum.
 fn count_one(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Result<f64> {
     let name = benchmark.name;
     let counts = (0..times)
@@ -118,7 +117,7 @@ fn count_one(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Resul
     }
     println!();
     ensure!(spread <= SPREAD_PERCENT_MAX, "{name}: counts differ by more than {SPREAD_PERCENT_MAX} %: {counts:?}");
-    // One digit is what the file holds.
+    // The baselines file stores one decimal place.
     Ok((min * 10.0).round() / 10.0)
 }
 
@@ -146,7 +145,7 @@ fn compare_with_baselines(
         }
         failed += usize::from(verdict.is_failure());
     }
-    // What nobody counts any more guards nothing.
+    // A baseline without a benchmark guards nothing, so report it as stale.
     let names = baselines.instructions_per_operation.keys();
     for name in names.filter(|name| BENCHMARKS.iter().all(|benchmark| benchmark.name != **name)) {
         println!("FAILED {name}: there is a baseline, and no such benchmark. Renew: {RENEW_COMMAND}");

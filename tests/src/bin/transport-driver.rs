@@ -1,4 +1,4 @@
-//! The Rust driver of the transport suite. tests/clients/transport/README.md has its protocol.
+//! The Rust driver for the transport suite. tests/clients/transport/README.md describes its protocol.
 #![expect(clippy::print_stdout, reason = "the events go to standard output")]
 
 use std::collections::HashMap;
@@ -75,7 +75,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Acquires a lock, and reports the result and a later loss.
+    /// Acquires a lock and reports the result, and later the loss of the lock if that occurs.
     async fn hold(self: Arc<Self>, handle: String, lock: String, ttl: Duration, wait: Wait) {
         let guard = match Box::pin(self.acquire(lock, ttl, wait)).await {
             Ok(Some(guard)) => guard,

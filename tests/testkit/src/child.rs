@@ -1,4 +1,4 @@
-//! A program that is run to its end, or to a limit.
+//! Runs child processes with a timeout.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -9,8 +9,10 @@ use tokio::process::Command;
 
 use crate::clock::Moment;
 
-/// The cargo that runs this, or the one on the path, without the variables that describe the running package. The build
-/// script of `ring` watches those, so everything above `ring` would be built again, and once more by the next cargo.
+/// Returns a command for the cargo that launched this process, or else the one on `PATH`.
+///
+/// The variables that describe the running package are removed. The build script of `ring` tracks them, so everything
+/// that depends on `ring` would be rebuilt, and then rebuilt again by the next cargo invocation.
 pub(crate) fn cargo_command() -> std::process::Command {
     let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {
@@ -18,12 +20,13 @@ pub(crate) fn cargo_command() -> std::process::Command {
             cargo.env_remove(name);
         }
     }
-    // Set by .ci/timed for the test harness, and watched by other build scripts.
+    // .ci/timed sets this for the test harness, and other build scripts track it.
     cargo.env_remove("RUSTC_BOOTSTRAP");
     cargo
 }
 
-/// Runs it in a process group of its own, and ends the whole group with it. No status: it was killed at the limit.
+/// Runs `command` in its own process group and kills the whole group afterwards. Returns the exit status (`None` on
+/// timeout) and the elapsed time.
 pub(crate) async fn run_with_timeout(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Duration)> {
     let started = Moment::now();
     let mut child = command
@@ -39,7 +42,7 @@ pub(crate) async fn run_with_timeout(command: &mut Command, limit: Duration) -> 
     };
     let elapsed = started.elapsed();
     if let Some(group) = group {
-        // Nobody is left in it, mostly.
+        // This usually fails because the group is already empty.
         let _ = kill_process_group(group, Signal::KILL);
     }
     if status.is_none() {

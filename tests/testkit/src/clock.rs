@@ -1,17 +1,17 @@
-//! Real time: the only module of the test kit that reads it.
+//! Access to the system clocks. No other module of the test kit reads them.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A point on the machine's one clock that every process of a run shares (CLOCK_BOOTTIME), in nanoseconds.
+/// A point in time, in nanoseconds on `CLOCK_BOOTTIME`, which all processes of a run share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// Now; in a simulation, its own time.
+    /// Returns the current time, or the simulated time inside a simulation.
     #[must_use]
     pub fn now() -> Self {
         if leasehold_platform::simulation::is_running() {
@@ -21,20 +21,19 @@ impl Moment {
         Self(now.tv_sec.unsigned_abs() * 1_000_000_000 + now.tv_nsec.unsigned_abs())
     }
 
-    /// `self` + `ms` milliseconds.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms.saturating_mul(1_000_000)))
     }
 
-    /// From `earlier` until `self`; zero when `earlier` is later.
+    /// Returns the time from `earlier` to `self`, saturating at zero.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// The time of day (UTC) that the wall clock showed at this moment, if nobody has set it since, in microseconds:
-    /// what logs show.
+    /// Returns the UTC time of day at this moment in microseconds, for comparison with log timestamps. Assumes that the
+    /// wall clock has not been changed since.
     #[must_use]
     pub fn time_of_day_us(self) -> u64 {
         let ago = u64::try_from(self.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -43,7 +42,6 @@ impl Moment {
         now.saturating_sub(ago) % (24 * 3600 * 1_000_000)
     }
 
-    /// From this moment until now.
     #[must_use]
     pub fn elapsed(self) -> Duration {
         Self::now().since(self)
@@ -56,7 +54,7 @@ impl fmt::Display for Moment {
     }
 }
 
-/// A seed for a run that names none.
+/// Returns a seed for runs that do not specify one.
 #[must_use]
 pub fn random_seed() -> u64 {
     let unix = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);

@@ -1,4 +1,4 @@
-//! Damage to the files of a node that is down.
+//! Corrupts the files of a stopped node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,31 +7,29 @@ use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// Unit in which disks lose things.
+/// The granularity at which disks lose data.
 const PAGE_BYTES: usize = 4_096;
-/// A write that was under way when the power went away leaves up to so much undone.
+/// Maximum number of bytes lost from a write that a power cut interrupts.
 const TORN_BYTES_MAX: usize = 200;
 
-/// What is damaged.
+/// The file to corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DataFile {
-    /// The Raft log: its newest file.
+    /// The newest file of the Raft log.
     Log,
-    /// The log's mark, which remembers what was acknowledged.
+    /// The log's commit marker, which records what was acknowledged.
     CommitMarker,
-    /// The checkpoint (sled): its largest file.
+    /// The largest file of the checkpoint (sled).
     Checkpoint,
     /// The newest snapshot.
     Snapshot,
-    /// The identity file.
     Identity,
 }
 
 impl DataFile {
-    /// All parts.
     pub const ALL: [Self; 5] = [Self::Log, Self::CommitMarker, Self::Checkpoint, Self::Snapshot, Self::Identity];
 
-    /// The file in a data folder that damage hits; None when there is none (yet).
+    /// Returns the path of this file in `data_dir`, or `None` if it does not exist yet.
     #[must_use]
     pub fn locate(self, data_dir: &Path) -> Option<PathBuf> {
         match self {
@@ -44,25 +42,22 @@ impl DataFile {
     }
 }
 
-/// How it is damaged.
+/// A kind of file corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Corruption {
-    /// The last bytes of the content are missing, as of a write that was interrupted.
+    /// The last bytes are missing, as after an interrupted write.
     TornTail,
-    /// One bit of the content has the other value.
     FlippedBit,
-    /// A page of the content reads as zeros.
+    /// One page is overwritten with zeros.
     ZeroedPage,
-    /// Half of the file is missing.
+    /// The second half of the file is missing.
     Truncated,
 }
 
 impl Corruption {
-    /// All kinds.
     pub const ALL: [Self; 4] = [Self::TornTail, Self::FlippedBit, Self::ZeroedPage, Self::Truncated];
 
-    /// Does it to a part of the data folder of a node that is down; where exactly follows from the seed. Returns the
-    /// file.
+    /// Corrupts a file in a stopped node's data directory, at a position determined by `seed`. Returns the file's path.
     pub fn inject(self, data_dir: &Path, data_file: DataFile, seed: u64) -> Result<PathBuf> {
         let file = data_file
             .locate(data_dir)
@@ -71,10 +66,10 @@ impl Corruption {
         Ok(file)
     }
 
-    /// Does it to one file.
+    /// Corrupts `file` at a position determined by `seed`.
     pub fn inject_into_file(self, file: &Path, seed: u64) -> Result<()> {
         let mut bytes = fs::read(file)?;
-        // Some files end in zeros that were never written.
+        // Ignore trailing zeros, which in some files are space that was never written.
         let content_len = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         ensure!(content_len > 0, "{} is empty", file.display());
         let mut random = StdRng::seed_from_u64(seed);
@@ -92,7 +87,7 @@ impl Corruption {
     }
 }
 
-/// All files below a folder, sorted by path; none where there is no folder.
+/// Recursively lists the files in `dir`, sorted by path. The list is empty if `dir` does not exist.
 #[must_use]
 pub fn list_files(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
@@ -104,7 +99,7 @@ pub fn list_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Copies all files below a folder.
+/// Recursively copies all files in `from` to `to`.
 pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     for file in list_files(from) {
         let target = to.join(file.strip_prefix(from)?);
@@ -122,7 +117,7 @@ fn largest_file(dir: &Path) -> Option<PathBuf> {
     list_files(dir).into_iter().max_by_key(|file| file_len(file))
 }
 
-/// Files of the log are named in the order in which they are written; the newest may have nothing in it yet.
+/// Log file names sort in write order, but the newest file may still be empty.
 fn last_non_empty_file(dir: &Path) -> Option<PathBuf> {
     list_files(dir).into_iter().rfind(|file| file_len(file) > 0)
 }

@@ -1,18 +1,17 @@
-//! What the processors of this machine have done.
+//! Reads CPU usage from `/proc`.
 
 use anyhow::{Context, Result};
 
-/// Time of all processors since they were started, in ticks.
+/// Total time of all CPUs since boot, in clock ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CpuTicks {
-    /// Idle or not.
+    /// Idle and busy time.
     pub(crate) total: u64,
-    /// What a hypervisor gives to others is busy.
+    /// Includes time stolen by the hypervisor.
     pub(crate) busy: u64,
 }
 
 impl CpuTicks {
-    /// So far.
     pub(crate) fn now() -> Result<Self> {
         Self::parse(&std::fs::read_to_string("/proc/stat")?)
     }
@@ -20,19 +19,21 @@ impl CpuTicks {
     fn parse(stat: &str) -> Result<Self> {
         let line = stat.lines().find_map(|line| line.strip_prefix("cpu ")).context("no line of all processors")?;
         let ticks: Vec<u64> = line.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-        // user nice system idle iowait irq softirq steal; those of guests are in user and nice already.
+        // The fields are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is already included in
+        // user and nice.
         let total: u64 = ticks.iter().take(8).sum();
         let idle: u64 = ticks.iter().skip(3).take(2).sum();
-        Ok(Self { total: total, busy: total - idle })
+        Ok(Self { total, busy: total - idle })
     }
 
-    /// The share of the time since `then` in which they were busy.
+    /// Returns the fraction of time that the CPUs were busy since `earlier`.
     pub(crate) fn utilization_since(self, earlier: Self) -> f64 {
         self.busy.saturating_sub(earlier.busy) as f64 / self.total.saturating_sub(earlier.total).max(1) as f64
     }
 }
 
-/// What `/proc/PID/stat` says behind the process's name, which may contain anything: its state, its parent …
+/// Returns the fields of `/proc/PID/stat` that follow the process name (state, parent pid, and so on). The name itself
+/// may contain any character.
 pub(crate) fn proc_stat_fields(stat: &str) -> Option<Vec<&str>> {
     Some(stat.rsplit_once(')')?.1.split_whitespace().collect())
 }

@@ -1,6 +1,6 @@
-//! What a node's log says, as `leasehold debug log` prints it: one JSON object an entry.
+//! Parses the output of `leasehold debug log`, which has one JSON object per log entry.
 //!
-//! Commands and outcomes are the state machine's own types. That the text stays what it is, is a test here.
+//! Commands and outcomes use the state machine's own types. A golden test here keeps the format stable.
 
 use std::io::{self, BufRead};
 use std::sync::Arc;
@@ -8,62 +8,58 @@ use std::sync::Arc;
 use leasehold_state_machine::{Command, EntryId, LeaderStamp, Outcome};
 use serde::{Deserialize, Deserializer};
 
-/// The log of one node.
+/// The Raft log of one node.
 #[derive(Debug, Clone, Default)]
 pub struct NodeLog {
-    /// Which node.
     pub node: u64,
-    /// In index order. The first ones may be missing: purged behind a snapshot. Logs of one cluster may share them.
+    /// Sorted by index. Leading entries may have been purged after a snapshot. Logs of the same cluster may share
+    /// entries.
     pub entries: Vec<Arc<DumpEntry>>,
-    /// The snapshot that they follow, under the id of the last entry that it includes. None: they were replayed from
-    /// nothing.
+    /// The snapshot that precedes `entries`, with the id of the last entry that it includes. `None` if the log was
+    /// replayed from an empty state.
     pub snapshot: Option<DumpEntry>,
 }
 
-/// One entry.
+/// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct DumpEntry {
-    /// Log index.
     pub index: u64,
-    /// Raft term of the leader under which it lies in the log.
+    /// Raft term of the leader that appended the entry.
     pub term: u64,
-    /// That leader.
+    /// Id of the leader that appended the entry.
     pub leader: u64,
-    /// What it is.
     pub kind: DumpEntryKind,
-    /// The stamp of log time.
+    /// The log time with which the entry was stamped.
     #[serde(default)]
     pub at: Option<u64>,
-    /// The leader id that made the stamp.
+    /// The leader that stamped the entry.
     #[serde(default)]
     pub stamped: Option<LeaderStamp>,
-    /// Whether it is known to be committed: the rest has no outcome yet.
+    /// Whether the entry is known to be committed. Other entries have no outcome yet.
     pub committed: bool,
-    /// The batch.
     #[serde(default)]
     pub commands: Vec<Command>,
-    /// One for each command.
+    /// One outcome per command.
     #[serde(default, deserialize_with = "null_as_default")]
     pub outcomes: Vec<Outcome>,
-    /// Log time after the entry.
+    /// Log time after applying the entry.
     #[serde(default, deserialize_with = "null_as_default")]
     pub now: u64,
-    /// State hash after the entry. Empty: the entry lies before the snapshot that the replay began with.
+    /// State hash after applying the entry. Empty if the entry precedes the snapshot from which the replay started.
     #[serde(default, deserialize_with = "null_as_default")]
     pub hash: String,
 }
 
-/// What an entry is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DumpEntryKind {
-    /// A batch of commands with a stamp.
+    /// A timestamped batch of commands.
     Normal,
     /// A new leader's first entry.
     Blank,
-    /// Who is a member.
+    /// A membership change.
     Membership,
-    /// No entry: the snapshot that the replay begins with.
+    /// A pseudo-entry for the snapshot from which the replay starts.
     Snapshot,
 }
 
@@ -72,13 +68,12 @@ fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(fro
 }
 
 impl DumpEntry {
-    /// Its place in the log.
     #[must_use]
     pub fn id(&self) -> EntryId {
         EntryId { leader: LeaderStamp { term: self.term, node: self.leader }, index: self.index }
     }
 
-    /// Whether its stamp moves log time.
+    /// Returns whether the entry was stamped by the leader that appended it. Only such stamps advance log time.
     #[must_use]
     pub fn is_stamped_by_its_leader(&self) -> bool {
         self.kind == DumpEntryKind::Normal && self.stamped == Some(self.id().leader)
@@ -86,12 +81,12 @@ impl DumpEntry {
 }
 
 impl NodeLog {
-    /// Reads the output of `leasehold debug log`. Entries that it could not replay are left out.
+    /// Parses the output of `leasehold debug log`. Skips entries that the command could not replay.
     pub fn read(node: u64, from: impl BufRead) -> io::Result<Self> {
         Self::read_deduplicated(node, from, &[])
     }
 
-    /// The same. What the logs of other nodes have already is not kept twice: of a long run they would not fit into
+    /// Like `read`, but shares identical entries with `others`. The logs of a long run would otherwise not fit in
     /// memory.
     pub fn read_deduplicated(node: u64, from: impl BufRead, others: &[Self]) -> io::Result<Self> {
         let (mut entries, mut snapshot) = (Vec::new(), None);
@@ -110,32 +105,29 @@ impl NodeLog {
         Ok(Self { node, entries, snapshot })
     }
 
-    /// The committed entries.
     pub fn committed(&self) -> impl Iterator<Item = &DumpEntry> {
         self.entries.iter().map(|entry| &**entry).filter(|entry| entry.committed)
     }
 
-    /// What the node has come to, as far as that is known to be committed: after its last entry, or in a snapshot that
-    /// no entry follows.
+    /// Returns the last entry known to be committed, or the snapshot if no such entry follows it.
     #[must_use]
     pub fn last_committed(&self) -> Option<&DumpEntry> {
         self.committed().last().into_iter().chain(&self.snapshot).max_by_key(|end| end.index)
     }
 
-    /// The entry of this index.
     #[must_use]
     pub fn entry_at(&self, index: u64) -> Option<&Arc<DumpEntry>> {
         let position = self.entries.binary_search_by_key(&index, |entry| entry.index).ok()?;
         self.entries.get(position)
     }
 
-    /// What one node knows to be committed is so on all that have the same entry: a node that was killed may not have
-    /// noted it.
+    /// Marks entries as committed in every log that contains the latest entry committed on any node. A killed node may
+    /// not have recorded the commit.
     pub fn propagate_commits(logs: &mut [Self]) {
         let last = logs.iter().filter_map(|log| log.committed().last()).max_by_key(|entry| entry.index);
         let Some((index, term)) = last.map(|entry| (entry.index, entry.term)) else { return };
         for log in logs {
-            // Logs that agree in one entry agree in all before it (Raft, log matching).
+            // By Raft's log matching property, logs that share an entry also share all earlier entries.
             if log.entry_at(index).is_some_and(|entry| entry.term == term) {
                 for entry in log.entries.iter_mut().filter(|entry| entry.index <= index && !entry.committed) {
                     Arc::make_mut(entry).committed = true;
@@ -144,7 +136,7 @@ impl NodeLog {
         }
     }
 
-    /// Whether it begins with the cluster's first entry, so that it can be replayed from nothing.
+    /// Returns whether the log starts at the cluster's first entry, so that it can be replayed from an empty state.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.entries.first().is_some_and(|entry| entry.index <= 1)
@@ -160,8 +152,8 @@ mod tests {
 
     use super::*;
 
-    /// Written by hand, once: a change of the state machine's types that changes the text fails here, as people and
-    /// tools read it.
+    /// A handwritten sample. People and tools read this format, so the test fails if a change to the state machine's
+    /// types alters it.
     const GOLDEN_ENTRY: &str = r#"{"index":7,"term":2,"leader":3,"kind":"normal","at":50,"stamped":{"term":2,"node":3},"committed":true,
 "commands":[
  {"principal":null,"not_after":99,"operation":{"Acquire":{"request":{"client":18446744073709551615,"counter":1},"attempt":2,
@@ -211,7 +203,7 @@ mod tests {
         let kept = CancelOutcome::Kept { token: FencingToken(6), mode: Mode::Shared };
         assert_eq!(entry.outcomes[4], Outcome::Cancelled(kept));
         assert_eq!(entry.outcomes[5], Outcome::ValueSet(SetValueOutcome::Conflict { version: 3 }));
-        // And back: what is written now is what was read.
+        // Serializing again must reproduce the input.
         let again = serde_json::to_string(&entry.commands).unwrap() + &serde_json::to_string(&entry.outcomes).unwrap();
         let between =
             |from: &str, to: &str| line.split(from).nth(1).and_then(|rest| rest.split(to).next()).unwrap().to_owned();
@@ -234,7 +226,7 @@ mod tests {
         assert_eq!(logs.map(|log| log.committed().count()), [2, 2]);
     }
 
-    /// Seen in chaos: two of three nodes had just written a snapshot at their last entry, and seemed to have come to
+    /// Regression test: two of three nodes had just taken a snapshot at their last entry and appeared to have applied
     /// nothing.
     #[test]
     fn last_committed_is_snapshot_if_no_entry_follows() {

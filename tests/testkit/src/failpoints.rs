@@ -1,5 +1,4 @@
-//! The failpoints of a running node, over its HTTP listener. Only a binary built with the feature `failpoints` has
-//! them.
+//! Controls the failpoints of a running node over HTTP. Requires a binary built with the `failpoints` feature.
 
 use std::time::Duration;
 
@@ -8,24 +7,23 @@ use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Name of the variable that arms failpoints from the start of a node: `NAME=ACTION;NAME=ACTION`.
+/// The variable that enables failpoints at startup, in the form `NAME=ACTION;NAME=ACTION`.
 pub const FAILPOINTS_ENV_VAR: &str = "LEASEHOLD_FAILPOINTS";
-/// A node answers this fast, or not at all.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
-/// One failpoint as a node tells it.
+/// The state of a failpoint, as reported by a node.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Failpoint {
     /// `area::step::before` or `area::step::after`.
     pub name: String,
-    /// What happens there: an [action](Failpoints::set), or `off`.
+    /// The configured [action](FailpointClient::set), or `off`.
     pub action: String,
-    /// How often the node came by since it was started.
+    /// Number of times that the failpoint was reached since the node started.
     pub hits: u64,
-    /// How often the action was taken since it was set.
+    /// Number of times that the action was triggered since it was set.
     pub fired: u64,
-    /// How many are waiting there right now (action `pause`).
+    /// Number of callers currently blocked by the `pause` action.
     pub paused: u64,
 }
 
@@ -36,38 +34,44 @@ pub struct FailpointClient {
 }
 
 impl FailpointClient {
-    /// Of the node whose HTTP listener is at `address`.
+    /// Creates a client for the node whose HTTP listener is at `address`.
     #[must_use]
     pub fn new(address: impl Into<String>) -> Self {
         Self { address: address.into() }
     }
 
-    /// All failpoints that the binary has.
+    /// Returns all failpoints compiled into the binary.
     pub async fn list(&self) -> Result<Vec<Failpoint>> {
         let text = self.request("GET", "/failpoints", "").await?;
         serde_json::from_str(&text).with_context(|| format!("a list of failpoints: {text}"))
     }
 
-    /// One of them.
     pub async fn get(&self, name: &str) -> Result<Failpoint> {
         let found = self.list().await?.into_iter().find(|point| point.name == name);
         found.with_context(|| format!("there is no failpoint {name}"))
     }
 
-    /// How often the node came by since it was started.
+    /// Returns how many times the failpoint was reached since the node started.
     pub async fn hits(&self, name: &str) -> Result<u64> {
         Ok(self.get(name).await?.hits)
     }
 
-    /// Has something happen there from now on: `off`, `abort` (the process is gone at once, as by kill -9),
-    /// `error(EIO)`, `error(ENOSPC)`, `delay(250ms)`, `pause` (until it is set to anything else), `skip` (the step is
-    /// left out but reported as done: an fsync that does nothing). `,after=N` leaves the first N out, `,times=N` ends
-    /// it after N. An error that the node cannot return from there, or a step that cannot be left out, is refused.
+    /// Sets a failpoint's action, which is one of:
+    ///
+    /// - `off`
+    /// - `abort`: exits immediately, as if killed by SIGKILL
+    /// - `error(EIO)` or `error(ENOSPC)`
+    /// - `delay(250ms)`
+    /// - `pause`: blocks until another action is set
+    /// - `skip`: omits the step but reports success, like an fsync that does nothing
+    ///
+    /// Append `,after=N` to ignore the first N hits, or `,times=N` to fire at most N times. The node rejects `error`
+    /// where it cannot return an error, and `skip` where the step cannot be omitted.
     pub async fn set(&self, name: &str, action: &str) -> Result<()> {
         self.request("PUT", &format!("/failpoints/{name}"), action).await.map(drop)
     }
 
-    /// All of them off; whatever was paused goes on.
+    /// Disables all failpoints and resumes anything that is paused.
     pub async fn clear(&self) -> Result<()> {
         self.request("DELETE", "/failpoints", "").await.map(drop)
     }

@@ -1,35 +1,34 @@
-//! Measured times, as a report shows them.
+//! Percentiles of measured durations, for reports.
 
 use std::time::Duration;
 
 use serde_json::json;
 
-/// Sorted milliseconds.
+/// Sorted samples, in milliseconds.
 #[derive(Debug, Clone, Default)]
 pub struct Percentiles(Vec<f64>);
 
 impl Percentiles {
-    /// Of these spans, in any order.
+    /// Creates the distribution from durations in any order.
     #[must_use]
     pub fn new(mut durations: Vec<Duration>) -> Self {
         durations.sort_unstable();
         Self(durations.into_iter().map(|duration| duration.as_secs_f64() * 1e3).collect())
     }
 
-    /// The value that so many percent do not exceed, in milliseconds; 50 is the median, 100 the longest.
+    /// Returns the given percentile (50 is the median, 100 the maximum), or NaN if there are no samples.
     #[must_use]
     pub fn percentile_ms(&self, percent: usize) -> f64 {
         let last = self.0.len().saturating_sub(1);
         self.0.get(last * percent / 100).copied().unwrap_or(f64::NAN)
     }
 
-    /// How many there are.
+    /// Returns the number of samples.
     #[must_use]
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// For a program.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         json!({"p50_ms": self.percentile_ms(50), "p99_ms": self.percentile_ms(99), "max_ms": self.percentile_ms(100), "samples": self.count()})

@@ -1,10 +1,10 @@
-//! Fencing tokens that are given out one after the other have to rise, whatever became of the cluster in between.
+//! Checks that successively issued fencing tokens increase, whatever happens to the cluster in between.
 
 use std::time::Duration;
 
 use leasehold_client::{Acquisition, Client, ClientOptions, Token, Wait};
 
-/// What one client has got, lock after lock.
+/// Tracks the fencing tokens of one client's successive grants.
 #[derive(Debug, Default)]
 pub(crate) struct TokenAudit {
     pub(crate) grants: u64,
@@ -12,7 +12,7 @@ pub(crate) struct TokenAudit {
 }
 
 impl TokenAudit {
-    /// Notes the next token. Returns what is wrong with it.
+    /// Records the next token. Returns a violation if it is not greater than the previous one.
     pub(crate) fn record(&mut self, token: Token) -> Option<String> {
         self.grants += 1;
         let last = self.last_token.replace(token)?;
@@ -20,7 +20,8 @@ impl TokenAudit {
     }
 }
 
-/// Takes a lock for an hour, with a client of its own: it has nothing that the nodes could have forgotten.
+/// Acquires a lock for an hour. Uses a fresh client, so that no client state depends on data that the nodes may have
+/// lost.
 pub(crate) async fn acquire_token(options: &ClientOptions, name: &str) -> Option<Token> {
     let client = Client::connect(options.clone()).await.ok()?;
     let acquisition = client.raw([name]).ttl(Duration::from_secs(3_600)).run(Wait::Try).await;

@@ -1,4 +1,4 @@
-//! Client processes of chaos runs: what they leave behind when they are killed.
+//! Tests the client processes of chaos runs, in particular the histories that they leave when killed.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 use std::io::{BufRead, BufReader, Write};
@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 const GRANTS_MIN: u64 = 15;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A client process, killed when the test ends.
+/// A client process that is killed on drop.
 struct TestClientProcess(Child);
 
 impl Drop for TestClientProcess {
@@ -37,7 +37,7 @@ impl TestClientProcess {
         Ok(Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?))
     }
 
-    /// Reads until it says a line for which `enough` holds.
+    /// Reads stdout until a line satisfies `predicate`.
     fn wait_for_line(&mut self, predicate: impl Fn(&str) -> bool) -> Result<()> {
         let stdout = self.0.stdout.as_mut().context("its output is piped")?;
         for line in BufReader::new(stdout).lines() {
@@ -52,19 +52,20 @@ impl TestClientProcess {
         Ok(writeln!(self.0.stdin.as_mut().context("its input is piped")?, "{line}")?)
     }
 
-    /// kill -9 while a call is under way. Workers also think, all at once at times: it is held still while one looks.
+    /// Kills the process while a request is in flight. All workers can be idle at the same time, so the process is
+    /// paused while its journal is checked for a pending request.
     async fn kill_during_request(&mut self, journal: &Path) -> Result<()> {
         let pid = i32::try_from(self.0.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
         loop {
             kill_process(pid, Signal::STOP)?;
-            // Returns when all of its threads stand still.
+            // Returns once all threads have stopped.
             let (_, status) = waitpid(Some(pid), WaitOptions::UNTRACED)?.context("it was waited for")?;
             ensure!(status.stopped(), "it ended by itself: {status:?}");
             if has_request_in_flight(&Journal::read(journal)?) {
                 break;
             }
             kill_process(pid, Signal::CONT)?;
-            // It makes calls only while it runs.
+            // Let the process run so that it can send more requests.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.0.kill()?;
@@ -81,7 +82,7 @@ fn reports_enough_grants(line: &str) -> bool {
     line.strip_prefix("granted ").and_then(|count| count.parse::<u64>().ok()).is_some_and(|count| count >= GRANTS_MIN)
 }
 
-/// Takes longer than 5 s: a short run of real faults.
+/// Slow (over 5 s): a short run with real faults.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_of_killed_client_passes_checker() -> Result<()> {
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
@@ -108,7 +109,7 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     for invariant in [Invariant::C1, Invariant::C3, Invariant::C4, Invariant::C6] {
         ensure!(report.checked(invariant) > 0, "{invariant} had nothing to show");
     }
-    // What they changed under their locks: both processes see the same.
+    // Both processes shared the guarded resources, so no update may be lost.
     let resources = resource::replay_log(&resource::log_path(dir.path()))?;
     let accepted: usize = resources.values().map(|pair| pair.guarded.accepted_writes()).sum();
     let lost: usize = resources.values().map(|pair| pair.guarded.lost_updates()).sum();
@@ -116,7 +117,7 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: a short run of real faults.
+/// Slow (over 5 s): a short run with real faults.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn competing_clients_record_non_overlapping_holds() -> Result<()> {
     let cluster = Cluster::start(ClusterOptions::default()).await?;
@@ -137,7 +138,7 @@ async fn competing_clients_record_non_overlapping_holds() -> Result<()> {
     Ok(())
 }
 
-/// Otherwise a run would count disk faults that did nothing.
+/// A false positive would make a run count disk faults that had no effect.
 #[test]
 fn default_binary_lacks_failpoints_capability() -> Result<()> {
     let capabilities = LeaseholdTarget::new(leasehold_binary()?).capabilities();

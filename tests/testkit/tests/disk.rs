@@ -1,4 +1,4 @@
-//! The disks of tests do what they are for. Without root and loop devices: SKIPPED.
+//! Tests the loop-mounted test disks. Skipped without root or loop devices.
 #![allow(clippy::unwrap_used)]
 
 use std::fs::{self, File};
@@ -27,7 +27,7 @@ fn power_cut_loses_only_unsynced_data() {
     disk.power_cycle().unwrap();
     assert_eq!(fs::read_to_string(&synced).unwrap(), "first");
     assert!(!disk.path().join("unsynced").exists());
-    // It is an ordinary disk again.
+    // The disk works normally after the power cycle.
     fs::write(&synced, b"fourth").unwrap();
     File::open(&synced).unwrap().sync_all().unwrap();
     disk.power_cycle().unwrap();
@@ -44,7 +44,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
     disk.fill(0).unwrap();
     let more = fs::write(disk.path().join("more"), vec![1; 1 << 20]);
     assert_eq!(more.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
-    // Whoever has the files of the disk open does not keep it full.
+    // Open file handles must not prevent the space from being freed.
     let open: Vec<File> = fs::read_dir(disk.path())
         .unwrap()
         .map(|entry| entry.unwrap())
@@ -66,7 +66,7 @@ fn cleanup_removes_only_disks_of_dead_processes() {
     let dir = tempfile::tempdir().unwrap();
     let live = Disk::create(dir.path(), "living", DISK_BYTES).unwrap();
     fs::write(live.path().join("file"), b"here").unwrap();
-    // Its process id belonged to a process that has ended, and been waited for.
+    // Obtain the pid of a process that has exited and been reaped.
     let mut exited = Command::new("true").stdin(Stdio::null()).spawn().unwrap();
     let pid = exited.id();
     exited.wait().unwrap();

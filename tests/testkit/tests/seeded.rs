@@ -1,11 +1,11 @@
-//! The planted bugs stay plantable. Whether they are caught, `--bin seeded-bugs` finds out.
+//! Checks that the seeded bugs still apply. `--bin seeded-bugs` checks whether they are caught.
 
 use std::collections::BTreeSet;
 
 use leasehold_testkit::seeded::{load_patches, workspace_root};
 use leasehold_testkit::sim::SimFault;
 
-/// Fewer would leave rules out.
+/// Fewer patches would leave some rules uncovered.
 const PATCHES_MIN: usize = 25;
 #[test]
 fn every_seeded_bug_applies_to_current_sources() {
@@ -38,7 +38,7 @@ fn every_seeded_bug_has_a_distinct_impact() {
     assert_eq!(impacts.len(), patches.len());
 }
 
-/// The numbers of rules that a text cites, such as M12.
+/// Returns the rule numbers cited in `text`, such as M12.
 fn cited_rules(text: &str) -> Vec<&str> {
     let is_rule = |word: &&str| word.strip_prefix('M').is_some_and(|number| number.parse::<u32>().is_ok());
     text.split(|c: char| !c.is_ascii_alphanumeric()).filter(is_rule).collect()
@@ -61,7 +61,7 @@ fn every_checked_sim_fault_reveals_a_seeded_bug() {
     let patches = load_patches().unwrap();
     let covered: BTreeSet<SimFault> =
         patches.iter().flat_map(|patch| &patch.reproducers).map(|reproducer| reproducer.fault).collect();
-    // Disks that pause are there to show that leaders stay. No checker judges that, but a test in `sim.rs` does.
+    // Disk pauses exist to show that leadership stays stable. A test in `sim.rs` verifies that, not the checker.
     let checked = SimFault::ALL.into_iter().filter(|fault| *fault != SimFault::DiskPause);
     let missing: Vec<SimFault> = checked.filter(|fault| !covered.contains(fault)).collect();
     assert!(missing.is_empty(), "no planted bug is there for {missing:?}");

@@ -1,4 +1,4 @@
-//! The console of a node in a real browser, as somebody uses it at night.
+//! Tests the web console in a real browser, the way an on-call operator would use it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use leasehold_tests::acquire_cluster_permit;
 const PASSWORD: &str = "of-the-operators";
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Takes longer than 5 s: ten thousand locks are taken and waited for, and a browser starts.
+/// Takes longer than 5 s: it creates ten thousand locks with waiters and starts a browser.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_finds_and_force_releases_most_contended_lock() -> Result<()> {
     let Some(browser) = tools::browser()? else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Waits for the programs of `tests/clients` that contend for locks.
+//! Waits for progress from the lock contention programs in `tests/clients`.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use leasehold_testkit::clients::Program;
 use leasehold_testkit::cluster::eventually;
 
-/// How long a workload may take to make progress, or to end.
+/// Time allowed for a workload to make progress or to exit.
 pub(crate) const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Waits until each program has reported so many more holds.
+/// Waits until each program has reported `holds` more holds.
 pub(crate) async fn wait_for_holds(programs: &mut [Program], holds: usize, phase: &str) -> Result<()> {
     let targets: Vec<usize> = programs.iter().map(|program| program.line_count() + holds).collect();
     let reached = || {

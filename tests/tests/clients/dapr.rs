@@ -1,6 +1,6 @@
-//! Dapr's published Python SDK, unchanged, beside three real nodes in the place of sidecars: it behaves as its
-//! documentation says, no two applications ever hold a lock at once, also while the leader is killed, and what failed
-//! leaves no lock behind.
+//! Runs Dapr's unmodified Python SDK against three real nodes that stand in for sidecars. Checks that the SDK behaves
+//! as documented, that mutual exclusion holds even when the leader is killed, and that failed calls leave no lock
+//! behind.
 
 use std::fs;
 use std::path::Path;
@@ -22,15 +22,15 @@ use crate::checker::{Hold, check_holds, collect_holds};
 use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 
 const STORE: &str = "lockstore";
-/// How long the behaviours may take on all nodes.
+/// Time allowed for the behavior suite to run against all nodes.
 const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Few, so that they are contended.
+/// Only a few locks, so that they are contended.
 const LOCKS: [&str; 2] = ["contended-a", "contended-b"];
 const WORKERS: usize = 6;
-/// Holds before the leader is killed, after that, and after it is back.
+/// Number of holds required before the leader is killed, while it is down, and after it restarts.
 const HOLDS_PER_PHASE: usize = 40;
-/// Tries at having an entry in the log of a leader that just lost its followers, which it may throw away with its
-/// leadership.
+/// Number of attempts to get an entry committed late by a leader that has just lost its followers. The entry may be
+/// discarded if the leader steps down.
 const LATE_COMMIT_ATTEMPTS: usize = 10;
 
 fn cluster_options() -> ClusterOptions {
@@ -44,7 +44,7 @@ fn start_program(name: &str, python: &Launcher, script: &str, cluster: &Cluster)
     start_with_sidecars(&nodes, name, python, script, cluster)
 }
 
-/// Starts a program that finds its sidecars at these addresses, each for gRPC and HTTP.
+/// Starts a program that uses `nodes` as its sidecars. Each element holds a gRPC and an HTTP address.
 fn start_with_sidecars(
     nodes: &[String],
     name: &str,
@@ -64,7 +64,7 @@ fn python() -> Result<Option<Launcher>> {
     tools::python(&["dapr.clients", "dapr.aio.clients"])
 }
 
-/// Takes longer than 5 s: leases have to run out on each node.
+/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_sdk_passes_behavior_suite_on_every_node() -> Result<()> {
     let Some(python) = python()? else { return Ok(()) };
@@ -78,7 +78,7 @@ async fn python_sdk_passes_behavior_suite_on_every_node() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: leaders are killed while programs work.
+/// Takes longer than 5 s: the leader is killed under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mutual_exclusion_holds_across_leader_kill() -> Result<()> {
     let Some(python) = python()? else { return Ok(()) };
@@ -99,7 +99,7 @@ async fn mutual_exclusion_holds_across_leader_kill() -> Result<()> {
     Ok(())
 }
 
-/// The component of docs/dapr.md, for the nodes of a cluster.
+/// Returns the component definition from docs/dapr.md, with the addresses of this cluster.
 fn component_yaml(cluster: &Cluster) -> Result<String> {
     let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/dapr.md"))?;
     let component = code_blocks(&page).into_iter().find(|block| block.language == "yaml").context("a component")?;
@@ -109,7 +109,7 @@ fn component_yaml(cluster: &Cluster) -> Result<String> {
     Ok(component.text.replace(documented, &addresses.join(",")))
 }
 
-/// Takes longer than 5 s: each node is killed while programs work.
+/// Takes longer than 5 s: each node is killed in turn under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
     let (Some(daprd), Some(python)) = (tools::daprd(), python()?) else { return Ok(()) };
@@ -119,7 +119,7 @@ async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
     fs::write(dir.path().join("lockstore.yaml"), component_yaml(&cluster)?)?;
     let [grpc, http] = [free_port()?.to_string(), free_port()?.to_string()];
     let mut command = daprd.command();
-    // The application says nothing of itself, as without a sidecar.
+    // Use the app id that applies without a sidecar, where the application does not identify itself.
     command.args(["--app-id", "default", "--dapr-grpc-port", &grpc, "--dapr-http-port", &http]);
     command.args(["--placement-host-address", "", "--scheduler-host-address", "", "--enable-metrics=false"]);
     command.arg("--resources-path").arg(dir.path()).env("DAPR_HOST_IP", "127.0.0.1");
@@ -159,7 +159,7 @@ async fn sdk_reports_unhealthy_and_acquires_nothing_without_leader() -> Result<(
     Ok(())
 }
 
-/// Applications go on taking locks: with all nodes, without the killed leader, and with it back.
+/// Checks that the program keeps acquiring locks before the leader is killed, while it is down, and after it restarts.
 async fn kill_and_restart_leader(cluster: &mut Cluster, program: &mut Program) -> Result<()> {
     wait_for_holds(slice::from_mut(program), HOLDS_PER_PHASE, "all nodes").await?;
     let leader = cluster.wait_for_leader().await?;
@@ -178,7 +178,7 @@ fn save_holds(holds: &[Hold]) -> Result<String> {
     Ok(path)
 }
 
-/// Asks for a lock over HTTP, and does not read the answer.
+/// Sends a lock request over HTTP without reading the response.
 async fn send_lock_request(http: &str, resource: &str) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(http).await?;
     let body = format!(r#"{{"resourceId":"{resource}","lockOwner":"o","expiryInSeconds":3600}}"#);
@@ -194,21 +194,21 @@ async fn get_lock(address: &str, resource: &str) -> Option<v1::LockInfo> {
     LockServiceClient::new(channel).get(request).await.ok()?.into_inner().lock
 }
 
-/// What the files of a folder hold: a log is written into files that have their length already.
+/// Returns the contents of the files in `dir`. Log files are preallocated, so their size does not reveal a write.
 fn read_files(dir: &Path) -> Vec<Vec<u8>> {
     let files = fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok);
     files.filter_map(|file| fs::read(file.path()).ok()).collect()
 }
 
-/// What the caller does while its acquire lies in the log of a leader without followers.
+/// What happens on the client while its acquire is uncommitted in the log of a leader without followers.
 #[derive(Debug, Clone, Copy)]
 enum ClientBehavior {
     Disconnects,
     ReceivesError,
 }
 
-/// An acquire lies in a log and commits after its caller has given it up. True when it was granted then: it must not
-/// have stayed.
+/// Lets an acquire commit after its client has abandoned it, and checks that the lock does not stay held. Returns
+/// whether the late grant occurred.
 async fn commit_abandoned_acquire(cluster: &mut Cluster, behavior: ClientBehavior, resource: &str) -> Result<bool> {
     let leader = cluster.wait_until_all_applied().await?;
     let followers: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -223,7 +223,8 @@ async fn commit_abandoned_acquire(cluster: &mut Cluster, behavior: ClientBehavio
     let written = eventually(Duration::from_secs(3), "the acquire is in the log", written).await;
     match behavior {
         ClientBehavior::Disconnects => {
-            // The node closes its side once it has noticed. A grant before that would count as delivered.
+            // Wait for the node to notice the disconnect and close its side. A grant before that would count as
+            // delivered.
             stream.shutdown().await?;
             let mut response = String::new();
             tokio::time::timeout(CLUSTER_TIMEOUT, stream.read_to_string(&mut response)).await??;
@@ -247,7 +248,7 @@ async fn commit_abandoned_acquire(cluster: &mut Cluster, behavior: ClientBehavio
     Ok(written.is_ok() && lock.last_lost() == v1::LossReason::Cancelled)
 }
 
-/// Takes longer than 5 s: a call has to wait for its time-out.
+/// Takes longer than 5 s: a call must time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_acquire_that_commits_late_leaves_no_lock() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

@@ -1,5 +1,5 @@
-//! The clients for Python, TypeScript, Go and Java against three real nodes: no two of their holds of a lock overlap, and
-//! tokens rise, while the leader is killed, nodes freeze, and connections go silent or break.
+//! Runs the Python, TypeScript, Go and Java clients against three real nodes. Holds of a lock must never overlap and
+//! fencing tokens must increase, while the leader is killed, nodes are paused, and connections stall or break.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,23 +14,22 @@ use leasehold_tests::acquire_cluster_permit;
 use crate::checker::{check_holds, collect_holds};
 use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 
-/// Few, so that they are contended.
+/// Only a few locks, so that they are contended.
 const LOCKS: &str = "contended-a,contended-b,contended-c";
 const WORKERS: &str = "4";
-/// Holds of each program before, during and after each fault.
+/// Number of holds required from each program before, during and after each fault.
 const HOLDS_PER_PHASE: usize = 60;
-/// The same while a node is silent: a holder that queries that node waits for a timeout.
+/// Number of holds required while a node is unresponsive. A holder that queries that node has to wait for a timeout.
 const HOLDS_PER_SLOW_PHASE: usize = 15;
-/// How often all connections are broken.
+/// Number of times that all connections are dropped.
 const DISCONNECTS: usize = 4;
-/// Holds of a whole run.
 const TOTAL_HOLDS_MIN: usize = 1_000;
 
 fn repo_root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
-/// The programs that can run here.
+/// Starts the contention program of every language whose tools are installed.
 fn start_contenders(addresses: &str) -> Result<Vec<Program>> {
     let script = |runner: &Launcher, name: &str| {
         let mut command = runner.command();
@@ -57,7 +56,7 @@ fn start_contenders(addresses: &str) -> Result<Vec<Program>> {
     programs.into_iter().filter_map(start).collect()
 }
 
-/// Takes longer than 5 s: a thousand holds, and several faults.
+/// Takes longer than 5 s: it runs a thousand holds through several faults.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mutual_exclusion_holds_across_languages_under_faults() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -79,8 +78,8 @@ async fn mutual_exclusion_holds_across_languages_under_faults() -> Result<()> {
     check_holds(&holds, proxies.len(), "http")
 }
 
-/// Waits for a round of holds in which every program uses the WebSocket. A client may fall back to plain requests for a
-/// while if its upgrade is slow.
+/// Waits for a round of holds in which every program uses the WebSocket. A client may temporarily fall back to plain
+/// requests if its upgrade is slow.
 async fn wait_until_all_use_websocket(cluster: &Cluster, programs: &mut [Program]) -> Result<()> {
     let holds = async |api| {
         let mut count = 0;
@@ -94,7 +93,7 @@ async fn wait_until_all_use_websocket(cluster: &Cluster, programs: &mut [Program
         let before = (holds("websocket").await?, holds("http").await?);
         wait_for_holds(programs, HOLDS_PER_PHASE, "all nodes").await?;
         let (websocket, plain) = (holds("websocket").await? - before.0, holds("http").await? - before.1);
-        // One program on plain requests would send about `HOLDS_PER_PHASE` of them.
+        // A single program using plain requests would send about `HOLDS_PER_PHASE` of them.
         if websocket > 0 && plain < HOLDS_PER_PHASE / 2 {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Clients in other languages, published libraries and the browser, against real nodes.
+//! Tests the non-Rust clients, third-party libraries and a browser against real nodes.
 //!
 //! A test is skipped if its tools are missing. `tests/clients/install` installs them.
 

@@ -1,5 +1,5 @@
-//! Published Redis lock libraries, unchanged, against three real nodes: they behave as on a real Redis, and no two of
-//! them ever hold a lock at once, also while the leader is killed.
+//! Runs unmodified Redis lock libraries against three real nodes. They must behave as they do on Redis, and mutual
+//! exclusion must hold across libraries, even when the leader is killed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,24 +15,24 @@ use leasehold_tests::acquire_cluster_permit;
 use crate::checker::{Hold, check_holds, collect_holds};
 use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 
-/// How long the behaviours of one library may take on all nodes.
+/// Time allowed for one library's behavior suite to run against all nodes.
 const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Few, so that they are contended. Some libraries make a key of two or three parts.
+/// Only a few locks, so that they are contended. Some libraries build a key from two or three parts.
 const LOCKS: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
 const WORKERS: usize = 4;
-/// The name of the master, for clients of Sentinel.
+/// The master name that Sentinel clients use.
 const SENTINEL_MASTER: &str = "mymaster";
-/// Holds of every program before the leader is killed, after that, and after it is back.
+/// Number of holds required from each program before the leader is killed, while it is down, and after it restarts.
 const HOLDS_PER_PHASE: usize = 25;
-/// The same where programs only show that they have found a node.
+/// A lower count for phases that only check that the programs have found a node.
 const HOLDS_PER_SENTINEL_PHASE: usize = 6;
 
-/// What runs a library's programs.
+/// A lock library and the commands that run its test programs.
 struct Library {
     name: &'static str,
     runner: Launcher,
     behavior_args: Vec<String>,
-    /// None where the library only waits for itself.
+    /// Arguments of the contention program. `None` if the library only contends with itself.
     contention_args: Option<Vec<String>>,
 }
 
@@ -48,7 +48,7 @@ impl Library {
         Self { name, runner, behavior_args: vec!["behaviours".into()], contention_args: Some(vec!["contend".into()]) }
     }
 
-    /// What behaves otherwise where a policy allows it.
+    /// Returns the arguments that run the behaviors that depend on a policy.
     fn policy_args(&self) -> Vec<String> {
         let mut arguments = self.behavior_args.clone();
         arguments.retain(|argument| argument != "behaviours");
@@ -75,7 +75,7 @@ impl Library {
     }
 
     fn java() -> Result<Option<Self>> {
-        // They live for seconds: code that is compiled well comes too late.
+        // These JVMs run for only seconds, so the optimizing compiler does not pay off.
         let program =
             |suite: &str| ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Main", suite].map(str::to_owned).to_vec();
         let library = |runner| Self {
@@ -117,7 +117,6 @@ impl Library {
     }
 }
 
-/// All that are there.
 fn installed_libraries() -> Result<Vec<Library>> {
     let libraries = [
         Library::redis_py()?,
@@ -138,7 +137,8 @@ fn redis_addresses(cluster: &Cluster) -> Vec<String> {
     cluster.ids().into_iter().map(|id| cluster.node(id).redis_address()).collect()
 }
 
-/// On the real Redis first, if there is one: what is expected of the nodes is what Redis does.
+/// Runs the library's behavior suite against every node. If Redis is installed, runs the suite there first to confirm
+/// that its expectations match Redis.
 async fn run_behavior_suite(library: Option<Library>) -> Result<()> {
     let Some(library) = library else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
@@ -157,44 +157,46 @@ async fn run_behavior_suite(library: Option<Library>) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: leases have to run out on each node.
+/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_py_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(Library::redis_py()?).await
 }
 
-/// Takes longer than 5 s: leases have to run out on each node.
+/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn npm_redlock_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(Library::redlock()?).await
 }
 
-/// Takes longer than 5 s: Go programs for each node, and leases that have to run out.
+/// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redsync_and_redislock_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(Library::redsync()?).await
 }
 
-/// Takes longer than 5 s: Go programs for each node, and leases that have to run out.
+/// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dapr_redis_lock_component_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(Library::lock_redis()?).await
 }
 
-/// Takes longer than 5 s: Java starts once for each node, and leases have to run out.
+/// Takes longer than 5 s: a JVM starts for each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spring_integration_and_shedlock_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(Library::java()?).await
 }
 
-/// Takes longer than 5 s: leases have to run out on each node.
+/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn laravel_lock_commands_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(Library::laravel()?).await
 }
 
-/// What the page says that a library needs a policy for is refused without it, as the behaviours show, and works with
-/// it. Takes longer than 5 s: several libraries start, and leases have to run out.
+/// Features that are documented as requiring a policy work once it is set. The behavior suites check that they are
+/// rejected without it.
+///
+/// Takes longer than 5 s: several libraries start, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     let libraries = [Library::redis_py()?, Library::java()?, Library::laravel()?];
@@ -214,8 +216,9 @@ async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     Ok(())
 }
 
-/// With a password the same libraries are in a namespace of their own, and without it nowhere.
-/// Takes longer than 5 s: every library starts, in four languages.
+/// A password maps each library to the password's namespace. Clients without a password are rejected.
+///
+/// Takes longer than 5 s: it starts every library, in four languages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn password_selects_namespace_for_every_library() -> Result<()> {
     let libraries = installed_libraries()?;
@@ -229,7 +232,7 @@ async fn password_selects_namespace_for_every_library() -> Result<()> {
     let addresses = redis_addresses(&cluster);
     let mut programs = Vec::new();
     for library in &libraries {
-        // What the native API shows is looked for in that namespace.
+        // The programs must query the native API in the same namespace.
         let environment = [("LEASEHOLD_REDIS_PASSWORD", "open sesame"), ("LEASEHOLD_NAMESPACE", "orders")];
         programs.push(library.start_with_env(&library.behavior_args, &addresses, Some(&cluster), &environment)?);
     }
@@ -242,24 +245,25 @@ async fn password_selects_namespace_for_every_library() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: leaders are killed while programs in four languages work.
+/// Takes longer than 5 s: the leader is killed while programs in four languages contend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<()> {
     let programs = installed_libraries()?.into_iter().map(|library| (library, Vec::new())).collect();
     run_contention(programs, 3, kill_and_restart_leader).await
 }
 
-/// Takes longer than 5 s: nodes are killed and restarted while programs in four languages work.
+/// Takes longer than 5 s: nodes are killed and restarted while programs in four languages contend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn libraries_fail_over_through_sentinel() -> Result<()> {
     let master = ("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER);
     let mut programs: Vec<_> = installed_libraries()?.into_iter().map(|library| (library, vec![master])).collect();
     programs.extend(Library::java()?.map(|library| (library, vec![master, ("LEASEHOLD_JEDIS", "1")])));
-    // Each program has one client, which does not tell where it is connected.
+    // Each program has a single client, which does not report the node that it is connected to.
     run_contention(programs, 1, kill_master_and_restart_all).await
 }
 
-/// Lets these libraries contend for locks while nodes fail. `nodes` is what they tell of different ones.
+/// Runs the libraries' contention programs while `faults` injects failures. `nodes` is the number of distinct nodes
+/// that the holds must report.
 async fn run_contention(
     libraries: Vec<(Library, Vec<(&str, &str)>)>,
     nodes: usize,
@@ -292,7 +296,8 @@ async fn run_contention(
     check_holds(&holds, nodes, "redis").with_context(|| format!("the holds are kept in {holds_path}"))
 }
 
-/// Every program goes on taking locks: with all nodes, without the killed leader, and with it back.
+/// Checks that every program keeps acquiring locks before the leader is killed, while it is down, and after it
+/// restarts.
 async fn kill_and_restart_leader(cluster: &mut Cluster, programs: &mut [Program]) -> Result<()> {
     wait_for_holds(programs, HOLDS_PER_PHASE, "all nodes").await?;
     let leader = cluster.wait_for_leader().await?;
@@ -302,8 +307,8 @@ async fn kill_and_restart_leader(cluster: &mut Cluster, programs: &mut [Program]
     wait_for_holds(programs, HOLDS_PER_PHASE, "with the old leader back").await
 }
 
-/// Every program goes on taking locks: through the node that Sentinel names, without it, and while all nodes are
-/// restarted one by one.
+/// Checks that every program keeps acquiring locks through the Sentinel master, while that node is down, and across a
+/// rolling restart.
 async fn kill_master_and_restart_all(cluster: &mut Cluster, programs: &mut [Program]) -> Result<()> {
     wait_for_holds(programs, HOLDS_PER_SENTINEL_PHASE, "through their node").await?;
     let node = sentinel_master(cluster).await?;
@@ -318,7 +323,7 @@ async fn kill_master_and_restart_all(cluster: &mut Cluster, programs: &mut [Prog
     wait_for_holds(programs, HOLDS_PER_SENTINEL_PHASE, "after all nodes were restarted").await
 }
 
-/// The node that Sentinel names to the programs.
+/// Returns the node that Sentinel reports as the master.
 async fn sentinel_master(cluster: &Cluster) -> Result<u64> {
     let ids = cluster.ids();
     let mut sentinel = RespConnection::connect(&cluster.node(ids[0]).redis_address()).await?;

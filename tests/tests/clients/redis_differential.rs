@@ -1,5 +1,5 @@
-//! Random commands and scripts get the same answers, byte by byte, from a real redis-server and from nodes of
-//! Leasehold, but for times and for the differences that are meant (`differential/known_differences.rs`).
+//! Checks that random commands and scripts get byte-identical replies from a real redis-server and from Leasehold
+//! nodes, except for TTL values and the known differences in `differential/known_differences.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,28 +13,28 @@ use crate::differential::generate::{Command, Generator, Step};
 use crate::differential::known_differences::KnownDifference;
 use crate::differential::scripts::SCRIPTS;
 
-/// What differs in times: how long a command may take on a busy machine.
+/// Allowed difference between TTL values. It covers the latency of a command on a busy machine.
 const TOLERANCE_MS: i64 = 10_000;
 const STEPS_PER_SEED: usize = 350;
 const SEEDS: u64 = 12;
 const CONNECTIONS: usize = 3;
 const SHORT_TTL_MS: &str = "150";
-/// Commands that an error shows, the last ones.
+/// Number of recent commands included in a failure message.
 const RECENT_COMMANDS_MAX: usize = 12;
 
-/// Both sides of the comparison.
+/// Connections to the two servers being compared.
 struct ServerPair {
     redis: Vec<RespConnection>,
     node: Vec<RespConnection>,
     recent_commands: VecDeque<String>,
-    /// Keys that may have no time to live at Redis.
+    /// Keys that may have no TTL in Redis.
     without_ttl: BTreeSet<String>,
     compared: u64,
     differences: BTreeMap<KnownDifference, u64>,
 }
 
 impl ServerPair {
-    /// Connections in pairs: every second one speaks RESP3.
+    /// Opens one pair of connections per element of `nodes`. Every second pair uses RESP3.
     async fn connect(redis: &str, nodes: &[String]) -> Result<Self> {
         let mut servers = Self {
             redis: Vec::new(),
@@ -71,7 +71,7 @@ impl ServerPair {
                     if self.recent_commands.len() > RECENT_COMMANDS_MAX {
                         self.recent_commands.pop_front();
                     }
-                    // Behind a difference, a pipeline goes on with states that may differ.
+                    // After a difference, the states may have diverged, so the rest of the pipeline is not compared.
                     if diverged_keys.is_empty() && self.compare_replies(command, &redis, &node)? {
                         diverged_keys.extend(commands.iter().flat_map(|command| command.keys.clone()));
                     }
@@ -97,7 +97,7 @@ impl ServerPair {
         }
     }
 
-    /// Whether the two sides may look different from now on.
+    /// Compares two replies and fails on an unknown difference. Returns whether the servers' states may have diverged.
     fn compare_replies(&mut self, command: &Command, redis: &[u8], node: &[u8]) -> Result<bool> {
         self.compared += 1;
         if redis == node || (command.returns_ttl && ttls_are_close(redis, node)) {
@@ -118,7 +118,8 @@ impl ServerPair {
         Ok(true)
     }
 
-    /// Scripts are not looked into: what they give a time stays noted, and only that.
+    /// Tracks which keys may have no TTL. Scripts are not inspected, so a key stays in the set even if a script sets
+    /// its TTL.
     fn track_keys_without_ttl(&mut self, command: &Command, reply: &[u8]) {
         let succeeded = reply == b":1\r\n" || reply == b"+OK\r\n";
         match command.args[0].to_ascii_lowercase().as_slice() {
@@ -133,7 +134,7 @@ impl ServerPair {
         }
     }
 
-    /// Makes these keys absent on both sides.
+    /// Deletes `keys` on both servers.
     async fn delete_keys(&mut self, keys: &[String]) -> Result<()> {
         for key in keys {
             self.without_ttl.remove(key);
@@ -155,7 +156,7 @@ fn format_command(command: &Command) -> String {
     command.args.iter().map(|arg| format_reply(arg)).collect::<Vec<_>>().join(" ")
 }
 
-/// Two numbers that are times left, of one lock.
+/// Returns whether both replies are positive TTLs within the tolerance of each other.
 fn ttls_are_close(redis: &[u8], node: &[u8]) -> bool {
     let number = |reply: &[u8]| -> Option<i64> {
         std::str::from_utf8(reply).ok()?.strip_prefix(':')?.strip_suffix("\r\n")?.parse().ok()
@@ -164,20 +165,20 @@ fn ttls_are_close(redis: &[u8], node: &[u8]) -> bool {
         if redis > 0 && node > 0 && (redis - node).abs() <= TOLERANCE_MS)
 }
 
-/// Policies as Redis has none.
+/// Returns options with permissive policies, because Redis has no such restrictions.
 fn cluster_options(nodes: u64) -> ClusterOptions {
     let config = ["[redis]", "set-without-ttl = \"allow\"", "del-without-owner-check = \"allow\""];
     ClusterOptions { nodes, redis: true, config: config.map(str::to_owned).to_vec(), ..ClusterOptions::default() }
 }
 
-/// How many commands were compared, and how many were answered differently on purpose.
+/// The number of commands compared, and the count of each known difference.
 #[derive(Debug, Default)]
 struct ComparisonStats {
     compared: u64,
     differences: BTreeMap<KnownDifference, u64>,
 }
 
-/// Sequences from these seeds, one after the other; connections go to `nodes` in turn.
+/// Runs one command sequence per seed, with one connection to each of `nodes`.
 async fn compare_sequences(
     test: &str,
     redis: &str,
@@ -195,7 +196,7 @@ async fn compare_sequences(
                 format!("step {number}; repeat with: LEASEHOLD_SEED={seed} cargo test --workspace {test}")
             })?;
         }
-        // The next sequence has other keys: these are not needed any more.
+        // Clean up, because the next sequence uses different keys.
         servers.delete_keys(&generator.all_keys()).await?;
         comparison.compared += servers.compared;
         for (difference, count) in servers.differences {
@@ -205,7 +206,7 @@ async fn compare_sequences(
     Ok(comparison)
 }
 
-/// SHA-1 of each script, as Redis names it.
+/// Loads each script into Redis and returns the SHA-1 digests.
 async fn load_script_shas(redis: &str) -> Result<Vec<String>> {
     let mut connection = RespConnection::connect(redis).await?;
     let mut shas = Vec::new();
@@ -234,8 +235,9 @@ async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = 
     Ok(())
 }
 
-/// What the comparison takes for granted: Redis itself answers the same twice, whatever the machine does meanwhile.
-/// Takes longer than 5 s: thousands of commands, each to two servers.
+/// Validates the premise of the comparison: two Redis servers return the same replies, regardless of machine load.
+///
+/// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_redis_servers_return_identical_replies() -> Result<()> {
     let Some(server) = tools::redis_server()? else { return Ok(()) };
@@ -250,21 +252,21 @@ async fn two_redis_servers_return_identical_replies() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: thousands of commands, each to two servers.
+/// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_replies_match_redis() -> Result<()> {
     let random_seed = test_seed("single_node_replies_match_redis");
     compare_with_nodes("single_node_replies_match_redis", 1, (1..=SEEDS).chain([random_seed])).await
 }
 
-/// Takes longer than 5 s: thousands of commands, each to two servers.
+/// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_node_cluster_replies_match_redis() -> Result<()> {
     let random_seed = test_seed("three_node_cluster_replies_match_redis");
     compare_with_nodes("three_node_cluster_replies_match_redis", 3, (101..=103).chain([random_seed])).await
 }
 
-/// Each on a connection of its own, which the client then half closes.
+/// Each input is sent on its own connection, which the client then half-closes.
 const RAW_INPUTS: &[&str] = &[
     "PING\r\n",
     "  ping   hello  \r\n",
@@ -284,7 +286,7 @@ const RAW_INPUTS: &[&str] = &[
     "",
 ];
 
-/// Lengths that cannot be; a node's error also says what its bound is.
+/// Frames with invalid lengths. A node's error extends that of Redis with the limit.
 const INVALID_LENGTHS: &[&str] = &["*3000000000\r\n", "*1\r\n$2000000000\r\n", "*1\r\n$x\r\n", "*1\r\n$-5\r\n"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -321,12 +323,12 @@ async fn valid_and_malformed_frames_are_handled_like_redis() -> Result<()> {
     Ok(())
 }
 
-/// All that a server says to these bytes until it ends the connection.
+/// Sends `bytes` and returns everything that the server writes until it closes the connection.
 async fn send_and_read_to_end(address: &str, bytes: &str) -> Result<Vec<u8>> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = tokio::net::TcpStream::connect(address).await?;
     stream.write_all(bytes.as_bytes()).await?;
-    // One that the server has ended already cannot be half closed.
+    // Fails if the server has already closed the connection.
     let _ = stream.shutdown().await;
     let mut response = Vec::new();
     let read = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut response)).await;

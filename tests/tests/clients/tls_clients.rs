@@ -1,5 +1,5 @@
-//! Published clients, unchanged, beside a node that takes only TLS. Each has its certificate in the way that the pages
-//! show. What the doors do is the matter of redis_clients.rs and dapr.rs.
+//! Runs unmodified third-party clients against a TLS-only node, each with the CA certificate configured as documented.
+//! The behavior of the APIs is tested in redis_clients.rs and dapr.rs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,14 +14,14 @@ use leasehold_tests::acquire_cluster_permit;
 use tempfile::TempDir;
 
 const STORE: &str = "lockstore";
-/// How long one program may take beside the others.
+/// Time allowed for one program while the others run concurrently.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct TlsFixture {
     cluster: Cluster,
-    /// The certificate for clients.
+    /// The CA certificate that clients trust.
     ca_file: PathBuf,
-    /// Ports for pages of two sites. The node knows the second one.
+    /// Ports of two web origins. Only the second is on the node's allowlist.
     origin_ports: [u16; 2],
     dir: TempDir,
 }
@@ -43,15 +43,16 @@ impl TlsFixture {
             flags: vec!["--http-origins".to_owned(), format!("http://localhost:{}", origin_ports[1])],
             ..ClusterOptions::default()
         };
-        Ok(Self { cluster: Cluster::start(options).await?, ca_file: ca_file, origin_ports, dir })
+        Ok(Self { cluster: Cluster::start(options).await?, ca_file, origin_ports, dir })
     }
 
-    /// Starts a program that knows the node and its certificate. None if there is nothing that runs it.
+    /// Starts a program with the node's addresses and CA certificate. Returns `None` if `runner` is `None`.
     fn start_program(&self, runner: Option<Launcher>, arguments: &[&str]) -> Result<Option<Program>> {
         self.start_program_with_env(runner, arguments, &[])
     }
 
-    /// The same with more variables. Some libraries find the certificate by one of their own.
+    /// Like `start_program`, but with extra environment variables. Some libraries read the certificate path from their
+    /// own variable.
     fn start_program_with_env(
         &self,
         runner: Option<Launcher>,
@@ -70,7 +71,7 @@ impl TlsFixture {
     }
 }
 
-/// What docs/dapr.md says of TLS.
+/// Returns the TLS environment variables described in docs/dapr.md.
 fn dapr_tls_env(fixture: &TlsFixture) -> [(&'static str, String); 4] {
     let (node, ca_file) = (fixture.cluster.node(1), fixture.ca_file.to_string_lossy().into_owned());
     [
@@ -85,7 +86,8 @@ fn script_path(path: &str) -> String {
     tools::programs_dir().join(path).to_string_lossy().into_owned()
 }
 
-/// What a page of another site sends is refused, and what pages of the node and of listed sites send is done.
+/// Checks that requests from an unlisted origin are rejected, and that requests from the node's own origin and from
+/// listed origins are executed.
 fn check_cross_origin_results(output: &[String]) -> Result<()> {
     let expected = [
         "unknown site is told: opaque 0 ",
@@ -98,7 +100,7 @@ fn check_cross_origin_results(output: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// As docs/security.md shows it.
+/// Runs grpcurl as shown in docs/security.md.
 fn check_grpcurl(ca_file: &Path, address: &str) -> Result<()> {
     let body = r#"{"locks":[{"name":"over-grpcurl"}],"owner":"me","ttl_ms":30000}"#;
     let mut command = Command::new("grpcurl");
@@ -112,7 +114,7 @@ fn check_grpcurl(ca_file: &Path, address: &str) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: programs in three languages and a browser start.
+/// Takes longer than 5 s: it starts a browser and programs in three languages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn third_party_clients_and_browser_work_with_tls_only_node() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

@@ -6,7 +6,7 @@ use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_tests::acquire_cluster_permit;
 use tokio::process::Command;
 
-/// Takes longer than 5 s: every scenario in every language.
+/// Takes longer than 5 s: it runs every scenario in every language.
 #[tokio::test]
 async fn all_clients_pass_transport_suite() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

@@ -1,4 +1,5 @@
-//! Rights are checked where the log is applied, so it does not matter which node takes a call, or how far behind it is.
+//! Commands are authorized when they are applied, so the result does not depend on which node receives a call or how
+//! far that node lags.
 
 use std::path::{Path, PathBuf};
 
@@ -20,10 +21,8 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 
 const TOKEN: &str = "lht_of-a-caller-that-is-revoked";
-/// How each client of HTTP/2 begins.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Takes a lock with the token.
 fn acquire_request_with_token(name: &str) -> Request<v1::AcquireRequest> {
     let locks = vec![v1::LockRequest { name: name.to_owned(), ..Default::default() }];
     let owner = "worker".to_owned();
@@ -33,7 +32,7 @@ fn acquire_request_with_token(name: &str) -> Request<v1::AcquireRequest> {
     request
 }
 
-/// Lets a caller in.
+/// Builds a change that grants `token` the `use` role in all namespaces.
 fn grant_access(token: &str) -> Change {
     Change::Grant(v1::GrantAccess {
         name: "worker".to_owned(),
@@ -43,7 +42,8 @@ fn grant_access(token: &str) -> Change {
     })
 }
 
-/// A node stands still while its caller is revoked. It does not know of that when it goes on.
+/// A follower is paused while a token is revoked, and receives a request with that token before it has applied the
+/// revocation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -82,7 +82,7 @@ async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     Ok(())
 }
 
-/// Files with the secret of a cluster, and with its public half.
+/// Writes a new cluster secret and its CA certificate, and returns both paths.
 fn write_secret_files(dir: &Path) -> Result<(PathBuf, PathBuf)> {
     let secret = ClusterSecret::generate().map_err(Error::msg)?;
     let (file, ca_file) = (dir.join("secret"), dir.join("ca.pem"));
@@ -91,7 +91,7 @@ fn write_secret_files(dir: &Path) -> Result<(PathBuf, PathBuf)> {
     Ok((file, ca_file))
 }
 
-/// Through each node that runs, a client with a token gets a lock, and one without gets none.
+/// Checks that every running node accepts a client with a token and rejects a client without one.
 async fn ensure_token_required(
     cluster: &Cluster,
     anonymous: &ClientOptions,
@@ -115,7 +115,7 @@ async fn ensure_token_required(
     Ok(())
 }
 
-/// What a peer without TLS is told.
+/// Returns the response to a plaintext HTTP/2 connection.
 async fn plaintext_response(address: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(HTTP2_PREFACE).await?;
@@ -144,7 +144,8 @@ async fn tokens_stay_required_across_failover_and_plaintext_restart() -> Result<
     cluster.wait_for_leader().await?;
     ensure_token_required(&cluster, &anonymous, &authenticated, "without its leader").await?;
 
-    // The node comes back open: for clients that need it, not for those who would write into the log.
+    // Restart the node with plaintext allowed. This must apply only to clients, not to peers, which can write to the
+    // log.
     let file = secret.to_str().context("a path of letters")?;
     cluster.node_mut(leader).set_extra_args(&["--secret-file", file, "--plaintext", "taken"]);
     cluster.node_mut(leader).start()?;

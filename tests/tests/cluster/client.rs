@@ -1,4 +1,5 @@
-//! The client against clusters of real processes: every kind of guard, what ends it, and what it hears.
+//! Tests the Rust client against real clusters: every kind of guard, the ways in which a guard ends, and the
+//! notifications that it receives.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ async fn connect_as(cluster: &Cluster, owner: &str) -> Result<Client> {
     Ok(Client::connect(options).await?)
 }
 
-/// Waits until so many wait for a lock.
+/// Waits until the lock has exactly `count` waiters.
 async fn wait_for_waiters(client: &Client, name: &str, count: u32) -> Result<()> {
     let queued = || async { (client.get(name).await.ok()?.waiter_count == count).then_some(()) };
     eventually(CLUSTER_TIMEOUT, "the queue has its length", queued).await
@@ -60,7 +61,7 @@ async fn guards_enforce_shared_permit_and_multi_lock_modes() -> Result<()> {
     ensure!(all.grants().len() == 3 && all.is_held(), "{all:?}");
     let released = all.release().await?;
     ensure!(released.iter().all(|lock| lock.released), "{released:?}");
-    // One session for all of it.
+    // Each client uses one session for all its locks.
     ensure!(one.session() == pool.session() && one.session() != two.session(), "{one:?} {pool:?} {two:?}");
     ensure!(anna.list_sessions().await?.len() == 2, "one a client");
     Ok(())
@@ -112,20 +113,20 @@ async fn upgrade_and_downgrade_keep_lock_held() -> Result<()> {
     ensure!(anna.get("a").await?.holders[0].value == b"v", "the value stays");
     let ben_guard = ben.lock("a").shared().acquire().await?;
 
-    // Not now, and not within so long: the shared guard comes back.
+    // A denied or timed-out upgrade returns the shared guard.
     let failed = anna_guard.try_upgrade().await.err().context("his is shared")?;
     ensure!(matches!(failed.why, UpgradeFailure::Held(_)), "{failed:?}");
     let failed = failed.guard.upgrade_timeout(Duration::from_millis(300)).await.err().context("his is shared")?;
     ensure!(failed.why == UpgradeFailure::TimedOut && failed.guard.is_held(), "{failed:?}");
 
-    // A dropped attempt keeps it, and leaves the queue.
+    // Dropping an attempt keeps the shared lock and leaves the queue.
     let mut upgrade = failed.guard.begin_upgrade();
     ensure!(timeout(Duration::from_millis(300), upgrade.attempt(Wait::Forever)).await.is_err(), "his is shared");
     let anna_guard = with_timeout("the attempt is over", upgrade.give_up()).await?.context("it was not upgraded")?;
     ensure!(anna_guard.is_held() && anna.get("a").await?.waiter_count == 0, "{anna_guard:?}");
     ensure!(anna.check_token("a", anna_guard.token()).await?.current, "under the token that the guard says");
 
-    // Two upgraders wait for each other: the second one is told.
+    // Two upgraders deadlock, and the second one gets the error.
     let anna_guard = tokio::spawn(anna_guard.upgrade());
     wait_for_waiters(&ben, "a", 1).await?;
     let failed = ben_guard.upgrade().await.err().context("a deadlock")?;
@@ -152,7 +153,7 @@ async fn dropped_wait_leaves_queue_and_releases_late_grant() -> Result<()> {
         if round % 2 == 0 {
             wait_for_waiters(&anna, "a", 1).await?;
         }
-        // Sometimes the release comes first, sometimes the end of the wait.
+        // Vary the timing so that the release and the cancellation race in both orders.
         let releasing = tokio::spawn(held.release());
         for _ in 0..round {
             tokio::task::yield_now().await;
@@ -187,8 +188,8 @@ async fn actors_support_deadlock_detection_and_reentrancy() -> Result<()> {
     ensure!(both.is_held() && a.is_held(), "{both:?}");
     drop(a);
 
-    // A wait that was dropped is given up in the background: the same task that asks again at once does not wait for
-    // itself.
+    // A dropped wait is canceled in the background. An actor that retries immediately must not deadlock with its own
+    // earlier wait.
     let still_held = ben.lock("c").acquire().await?;
     for _ in 0..10 {
         let dropped = timeout(Duration::from_millis(20), anna.lock("c").actor(&anna_actor).acquire()).await;
@@ -198,7 +199,7 @@ async fn actors_support_deadlock_detection_and_reentrancy() -> Result<()> {
     }
     still_held.release().await?;
 
-    // A re-entrant lock: the same task again at once, another one of the same process not.
+    // A reentrant lock can be reacquired immediately by the same actor, but not by another actor in the same process.
     let lock = anna.reentrant("r");
     let outer = lock.acquire(&anna_actor).await?;
     let inner = with_timeout("again", lock.acquire(&anna_actor)).await??;
@@ -249,7 +250,7 @@ async fn client_election_survives_raft_leader_kill() -> Result<()> {
     let second = with_timeout("the next one leads", second).await???;
     let elected = next().await?;
     ensure!((elected.owner.as_str(), elected.token) == ("ben", second.token()), "{elected:?}");
-    // Every step is in the watch, once, in order, across the nodes.
+    // The watch delivers every grant exactly once and in order, even across a failover.
     let mut tokens: Vec<u64> = Vec::new();
     while tokens.last() != Some(&second.token().0) {
         match with_timeout("the watch goes on", watch.next()).await?.context("goes on")?? {
@@ -295,7 +296,7 @@ async fn shutdown_releases_locks_and_crash_lets_them_expire() -> Result<()> {
     Ok(())
 }
 
-/// More than one log entry may give away: the rest comes with the next, and nobody is forgotten.
+/// There are more waiters than one log entry may grant. The rest must be granted by later entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_shared_waiters_are_all_granted() -> Result<()> {
     const CLIENTS: usize = 5;

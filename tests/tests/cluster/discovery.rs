@@ -1,4 +1,4 @@
-//! A client that knows one node of a real cluster, and loses it.
+//! Tests endpoint discovery with a client that is configured with one node of a real cluster and then loses that node.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -22,7 +22,7 @@ async fn wait_for_known_endpoints(client: &Client, nodes: usize) -> Result<()> {
     .await
 }
 
-/// Waits for a renewal. Without one, a guard has less and less time. With each, it has its whole time again.
+/// Waits for a renewal, which is visible as an increase in the guard's remaining time.
 async fn wait_for_renewal(guard: &Guard) -> Result<()> {
     let min_remaining = Cell::new(guard.deadline_left());
     ensure!(!min_remaining.get().is_zero(), "it was lost: {:?}", guard.loss());
@@ -50,7 +50,7 @@ async fn lock_survives_loss_of_only_configured_endpoint() -> Result<()> {
             "the configured one comes first"
         );
         cluster.node_mut(seed_node).kill()?;
-        // The first answer may have been on its way when the node was killed.
+        // Wait for two renewals, because the first response may have been in flight when the node was killed.
         wait_for_renewal(&guard).await?;
         wait_for_renewal(&guard).await?;
         let next = client.lock("b").acquire().await?;
@@ -69,7 +69,7 @@ async fn client_without_discovery_uses_only_configured_endpoints() -> Result<()>
     let without_discovery = Client::connect(single_endpoint_options(&cluster, 1).without_discovery()).await?;
     let other = Client::connect(single_endpoint_options(&cluster, 1)).await?;
     let (lost, kept) = (without_discovery.lock("a").acquire().await?, other.lock("b").acquire().await?);
-    // The other one has learnt by then, so this one would have, too.
+    // Once the other client has discovered the nodes, this one has had time to do so too.
     wait_for_known_endpoints(&other, 3).await?;
     ensure!(without_discovery.known_endpoints().len() == 1, "{:?}", without_discovery.known_endpoints());
     cluster.node_mut(1).kill()?;

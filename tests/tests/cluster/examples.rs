@@ -1,4 +1,4 @@
-//! The examples of the client do what they say, against a cluster of real processes.
+//! Runs the client's examples against a real cluster and checks their output.
 
 use std::process::{Command, Output};
 
@@ -9,7 +9,7 @@ use leasehold_tests::acquire_cluster_permit;
 async fn run_example(example: &'static str, cluster: &Cluster) -> Result<String> {
     let endpoints = cluster.endpoints().join(",");
     let output: Output = tokio::task::spawn_blocking(move || -> Result<Output> {
-        // In quotes, as `docker run --env-file` leaves them.
+        // Include literal quotes, which `docker run --env-file` does not strip.
         let endpoints = format!("\"{endpoints}\"");
         Ok(Command::new(client_example(example)?).env("LEASEHOLD_ENDPOINTS", endpoints).output()?)
     })

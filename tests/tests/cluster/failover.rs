@@ -1,4 +1,4 @@
-//! What follows when a leader's process ends.
+//! Tests failover after the leader's process dies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,17 +13,17 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 
-/// Long before the lease of the dead leader, 12 s, and an election time-out after it have passed.
+/// Much shorter than the dead leader's lease (12 s) plus an election timeout.
 const FAST_FAILOVER_TIMEOUT: Duration = Duration::from_secs(6);
-/// Each time: followers take turns, so they do not get in each other's way.
+/// Failover should be fast in every round, because followers campaign in turn and so avoid split votes.
 const ROUNDS: u32 = 6;
-/// On a busy machine, an election can outlast its turn and collide with the next. Then a time-out decides.
+/// On a busy machine, a campaign can overrun its turn and collide with the next one. The election timeout then resolves
+/// the split vote.
 const SPLIT_VOTES_MAX: u32 = 1;
-/// Holders of each lock.
+/// Number of concurrent holders per follower.
 const HOLDERS: usize = 32;
 
-/// Its followers' hosts tell them that nobody listens there any more: they wait neither for its lease nor for an
-/// election time-out.
+/// The followers' connections to the leader are refused, so they wait for neither its lease nor an election timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leader_is_replaced_before_its_lease_expires() -> Result<()> {
     let tuning = vec!["election-min = \"10s\"".to_owned(), "election-max = \"12s\"".to_owned()];
@@ -50,19 +50,19 @@ async fn killed_leader_is_replaced_before_its_lease_expires() -> Result<()> {
     Ok(())
 }
 
-/// What many holders are at.
+/// State shared with the holder tasks.
 #[derive(Default)]
 struct LoadState {
     released: AtomicUsize,
     stop: AtomicBool,
 }
 
-/// Takes a lock that others hold too and gives it back, until told to stop.
+/// Repeatedly acquires and releases a shared lock until stopped.
 async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, state: Arc<LoadState>) -> Result<()> {
     while !state.stop.load(Ordering::Relaxed) {
         let lock = v1::LockRequest { name: name.clone(), mode: v1::Mode::Shared.into(), ..Default::default() };
         let acquire = v1::AcquireRequest { locks: vec![lock], owner: "holder".into(), ..Default::default() };
-        // Of an acquire that was not answered the node sees to it that nothing is left.
+        // If an acquire fails, the node ensures that it leaves no grant behind.
         let Ok(acquired) = locks.acquire(acquire).await else { continue };
         let Some(Acquired::Granted(granted)) = acquired.into_inner().result else { continue };
         let token = granted.grants[0].token;
@@ -75,8 +75,8 @@ async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, s
     Ok(())
 }
 
-/// Some of them the leader has carried out and not answered. Their nodes ask the next leader, whose tables remember how
-/// the lock was lost last, by another holder.
+/// The leader dies after applying some releases but before responding. The followers retry them on the next leader,
+/// where the lock's most recent loss belongs to a different holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shared_lock_release_reports_success_across_leader_kill() -> Result<()> {
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;

@@ -1,5 +1,5 @@
-//! Nodes die, freeze and come back under concurrent clients; then every invariant is checked on what the clients saw
-//! and on the nodes' logs.
+//! Kills, pauses and restarts nodes under a concurrent workload, then checks all invariants against the client history
+//! and the nodes' logs.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,12 +11,13 @@ use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
 use leasehold_tests::{TestRun, acquire_cluster_permit, test_seed};
 
-/// Longer than the longest lease of the workload.
+/// Longer than the longest TTL in the workload.
 const PAUSE_DURATION: Duration = Duration::from_millis(2_500);
-/// Grants in a run without faults. The rarest outcome, a deadlock, occurs about once in 180.
+/// Bounds on the number of grants in a fault-free run. The rarest outcome, a deadlock, occurs about once per 180
+/// grants.
 const FAULT_FREE_GRANTS: Range<u64> = 200..3_000;
 
-/// Takes longer than 5 s: clients work over several kills.
+/// Takes longer than 5 s: the workload runs across several leader kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_across_leader_kills() -> Result<()> {
     let mut run = TestRun::start("faults", "killed_leaders").await?;
@@ -33,7 +34,7 @@ async fn invariants_hold_across_leader_kills() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C6, C7, C8, C9, C11, C12]).await
 }
 
-/// Takes longer than 5 s: a node stands still for longer than leases last.
+/// Takes longer than 5 s: a node is paused for longer than the TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_when_leader_pauses_longer_than_ttl() -> Result<()> {
     let mut run = TestRun::start("faults", "invariants_hold_when_leader_pauses_longer_than_ttl").await?;
@@ -55,7 +56,7 @@ async fn invariants_hold_when_leader_pauses_longer_than_ttl() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C6, C7, C8, C9, C11, C12]).await
 }
 
-/// Takes longer than 5 s: nodes stand still for longer than leases last.
+/// Takes longer than 5 s: nodes are paused for longer than the TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
     let mut run = TestRun::start("faults", "lease_survives_both_followers_pausing_longer_than_ttl").await?;
@@ -81,7 +82,7 @@ async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
     for id in &followers {
         run.cluster.node_mut(*id).resume();
     }
-    // The outage is not counted: whoever renews at once still has the lock, under the same token.
+    // The outage does not count against the TTL, so a client that renews immediately keeps its lock and fencing token.
     let renewed = client.renew(&held.lease, None).await?;
     ensure!(matches!(renewed, leasehold_client::Renewed::Alive { .. }), "a lease was lost in the outage: {renewed:?}");
     let holder = client.get("renewed-at-once").await?.holders;
@@ -92,7 +93,7 @@ async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
     run.finish(&[C1, C2, C4, C6, C7, C11]).await
 }
 
-/// Takes longer than 5 s: a whole cluster starts again, some times.
+/// Takes longer than 5 s: the whole cluster is down for longer than the TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_survive_full_cluster_restart() -> Result<()> {
     let mut run = TestRun::start("faults", "locks_survive_full_cluster_restart").await?;
@@ -112,7 +113,7 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
     for id in run.cluster.ids() {
         run.cluster.node_mut(id).kill()?;
     }
-    // An outage longer than the leases: it is not counted.
+    // The outage is longer than the TTL, but must not count against it.
     let killed_at = Moment::now();
     eventually(CLUSTER_TIMEOUT, "the outage is longer than the leases", || async {
         (killed_at.elapsed() > Duration::from_secs(6)).then_some(())
@@ -121,7 +122,8 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
     for id in run.cluster.ids() {
         run.cluster.node_mut(id).start()?;
     }
-    // The leases run again from here on. Under load, all nodes may need longer than that to show the same index.
+    // The TTLs start running again here. Read the locks first, because under load the nodes may need longer than the
+    // TTL to reach the same index.
     run.cluster.wait_for_leader().await?;
     let locks = futures_util::future::try_join_all(held.iter().map(|grant| client.get(&grant.name))).await?;
     run.cluster.wait_until_all_applied().await?;
@@ -139,7 +141,7 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
     run.finish(&[C1, C2, C4, C6, C7, C9, C11]).await
 }
 
-/// Takes longer than 5 s: until clients have done everything that they can do.
+/// Takes longer than 5 s: it runs until the workload has produced every kind of outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_under_load_without_faults() -> Result<()> {
     let run = TestRun::start("faults", "invariants_hold_under_load_without_faults").await?;
@@ -154,7 +156,7 @@ async fn invariants_hold_under_load_without_faults() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C5, C6, C7, C8, C9, C11, C12]).await
 }
 
-/// Takes longer than 5 s: two calls wait for their time-outs.
+/// Takes longer than 5 s: two calls must time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_time_out_without_quorum_and_succeed_after_recovery() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

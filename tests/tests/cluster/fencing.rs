@@ -1,5 +1,5 @@
-//! C10: a resource that refuses tokens below the greatest it has seen loses no update when a holder stalls past its
-//! lease; without that guard it does. A lock alone cannot stop a holder that was paused.
+//! C10: a resource that rejects fencing tokens below the highest one it has seen loses no updates when a holder stalls
+//! past its lease. An unguarded resource does lose updates, because a lock alone cannot stop a paused holder.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ async fn unfenced_counter_loses_updates() -> Result<()> {
     Ok(())
 }
 
-/// In every round one client stalls between its read and its write until another has had the lock. Returns the counter.
+/// In each round, one client stalls between its read and its write until another client has held the lock. Returns the
+/// counter.
 async fn race_with_stalled_holder(test: &str, mut counter: Resource) -> Result<Resource> {
     let _permit = acquire_cluster_permit().await;
     test_seed(test);
@@ -38,14 +39,14 @@ async fn race_with_stalled_holder(test: &str, mut counter: Resource) -> Result<R
     for _ in 0..ROUNDS {
         let stalled = acquire_counter_lock(&stalling_client).await?;
         let read = counter.read(stalled.token.0).context("the newest token may read")?;
-        // The staller's lease runs out while it is away: that is what this waits for.
+        // This blocks until the stalled client's lease expires.
         let granted = acquire_counter_lock(&other).await?;
         ensure!(granted.token > stalled.token, "token {} follows {}", granted.token, stalled.token);
         increment(&mut counter, granted.token.0)?;
         ensure!(other.release("counter", granted.token).await?.released, "the lock was held");
-        // The staller wakes up and writes what it had prepared.
+        // The stalled client resumes and writes based on its stale read.
         if !counter.write(stalled.token.0, read) {
-            // Refused: it begins again, properly.
+            // The write was rejected, so reacquire the lock and retry.
             let reacquired = acquire_counter_lock(&stalling_client).await?;
             increment(&mut counter, reacquired.token.0)?;
             ensure!(stalling_client.release("counter", reacquired.token).await?.released, "the lock was held");

@@ -1,5 +1,5 @@
-//! What was acknowledged through the leader, every node knows: a follower hears of it only with its leader's next
-//! message, and must not answer by what it knows until then.
+//! Checks that a write acknowledged by the leader is visible through every node. A follower learns of a commit only
+//! from the leader's next message, and must not respond from stale state in the meantime.
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Acquisition, Client, ClientOptions, Wait};
@@ -14,23 +14,21 @@ use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
 const STORE: &str = "lockstore";
-/// A follower that answers too early is ahead of its leader's next message in nearly all of them.
+/// A follower that responds from stale state would beat the leader's next message in nearly every round.
 const ROUNDS: usize = 30;
 
-/// The leader and a follower.
 async fn leader_and_follower(cluster: &Cluster) -> Result<(u64, u64)> {
     let leader = cluster.wait_for_leader().await?;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).context("there are three")?;
     Ok((leader, follower))
 }
 
-/// Their client addresses.
+/// Returns the client addresses of the leader and a follower.
 async fn leader_and_follower_addresses(cluster: &Cluster) -> Result<(String, String)> {
     let (leader, follower) = leader_and_follower(cluster).await?;
     Ok((cluster.node(leader).client_address(), cluster.node(follower).client_address()))
 }
 
-/// Nodes that serve Dapr.
 fn options_with_dapr() -> ClusterOptions {
     let config = vec!["[[dapr.stores]]".into(), format!("name = \"{STORE}\""), "app-id = \"default\"".into()];
     ClusterOptions { config, ..ClusterOptions::default() }
@@ -46,7 +44,7 @@ async fn try_lock_via_follower_sees_release_via_leader() -> Result<()> {
     for round in 0..ROUNDS {
         let name = format!("handed-on-{round}");
         let guard = leader.lock(&name).own_lease().acquire().await?;
-        // So the follower has applied the grant.
+        // This read ensures that the follower has applied the grant.
         ensure!(follower.get(&name).await?.holders.len() == 1, "{name} is held");
         guard.release().await?;
         let result = follower.lock(&name).own_lease().acquire_raw(Wait::Try).await?;
@@ -78,15 +76,15 @@ async fn unlock_by_owner_via_follower_sees_lock_acquired_via_leader() -> Result<
     Ok(())
 }
 
-/// How many Redis clients a node serves, this one included.
+/// Returns the number of Redis clients connected to the node, including this one.
 async fn connected_clients(connection: &mut RespConnection) -> Result<usize> {
     let info = String::from_utf8(connection.call(&["INFO", "clients"]).await?)?;
     let count = info.lines().find_map(|line| line.strip_prefix("connected_clients:"));
     Ok(count.context("INFO counts them")?.trim().parse()?)
 }
 
-/// A node stands still while a client unlocks through it. The client gives up, and takes the lock anew elsewhere, with
-/// the same value.
+/// A node is paused while a client unlocks through it. The client gives up and reacquires the lock with the same value
+/// through another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -101,14 +99,14 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
         cluster.node_mut(follower).pause()?;
         via_follower.send(&encode_resp_command(command)).await?;
         drop(via_follower);
-        // The first hold runs out.
+        // Retry until the first hold has expired.
         let reacquire = async {
             while via_leader.call(&["SET", "k", "me", "NX", "PX", "60000"]).await? != b"+OK\r\n" {}
             anyhow::Ok(())
         };
         tokio::time::timeout(CLUSTER_TIMEOUT, reacquire).await??;
         cluster.node_mut(follower).resume();
-        // The node has done with the command when it has closed its connection.
+        // Once the node has closed the connection, it has finished processing the command.
         let mut observer = RespConnection::connect(&address).await?;
         let closed = async {
             while connected_clients(&mut observer).await? > 1 {}
@@ -124,8 +122,8 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
     Ok(())
 }
 
-/// Whether a node has done with all earlier connections to its HTTP port. It may see the end of one before it begins
-/// with the request.
+/// Returns `Some` once the node has closed all earlier connections to its HTTP port. The node may notice a disconnect
+/// before it starts on that connection's request.
 async fn no_other_connections(http: &str) -> Option<()> {
     let mut stream = TcpStream::connect(http).await.ok()?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").await.ok()?;
@@ -134,7 +132,7 @@ async fn no_other_connections(http: &str) -> Option<()> {
     metrics.lines().any(|line| line == r#"leasehold_connections{door="http",api="http"} 1"#).then_some(())
 }
 
-/// The same with Dapr's API.
+/// Like the Redis test above, but through the Dapr API.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

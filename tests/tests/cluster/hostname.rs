@@ -44,7 +44,7 @@ async fn client_follows_leader_across_resolved_addresses() -> Result<()> {
     for id in [2, 3, 1] {
         let acquires = || cluster.node(id).call_count("connect", "acquire");
         let is_served_by_leader = || async {
-            // On a busy machine a transfer can fail, or an election can undo it.
+            // On a busy machine, a transfer can fail or an election can undo it.
             if cluster.wait_for_leader().await.ok()? != id {
                 transfer_leader(&operator, Some(id)).await.ok()?;
             }

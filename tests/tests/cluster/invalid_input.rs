@@ -1,4 +1,5 @@
-//! Bad input, through real sockets and the real command line: a clear refusal, nothing changed, the node lives.
+//! Sends invalid input through real sockets and the CLI. The node must reject it clearly, leave its state unchanged,
+//! and keep running.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -31,13 +32,13 @@ async fn garbage_on_any_port_closes_connection_without_crashing_node() -> Result
         for round in 0..GARBAGE_ROUNDS {
             let mut bytes = vec![0; rng.random_range(1..4_000)];
             rng.fill_bytes(&mut bytes);
-            // Half of it gets past the greeting.
+            // Half of the inputs start with a valid HTTP/2 preface.
             if round % 2 == 0 {
                 bytes.splice(0..0, preface.iter().copied());
             }
             let mut stream = TcpStream::connect(address)?;
             stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-            // A node that hung up already has done what it should.
+            // Ignore errors: the node may have already closed the connection, as it should.
             let _ = stream.write_all(&bytes).and_then(|()| stream.shutdown(std::net::Shutdown::Write));
             let mut response = Vec::new();
             match stream.read_to_end(&mut response) {
@@ -102,7 +103,7 @@ async fn invalid_requests_are_rejected_with_field_name_and_no_effect() -> Result
         let status = service.release(release(name, token)).await.err().context("a foreign token released")?;
         ensure!(status.code() == Code::FailedPrecondition, "{name} with token {token}: {status:?}");
     }
-    // A stale token is fine, and does nothing to the one who holds now.
+    // Releasing with a stale token is not an error and does not affect the current holder.
     ensure!(service.release(release("other", other)).await?.into_inner().released, "its holder releases it");
     let (newer, _) = acquire_free_lock(&mut service, "other").await?;
     let stale = service.release(release("other", other)).await?.into_inner();
@@ -195,7 +196,7 @@ async fn acquire_free_lock(service: &mut LockServiceClient<Channel>, name: &str)
     }
 }
 
-/// The refusal has this code, names the field in its details, and says the limit in words.
+/// Checks that the error has `code`, names `field` in its details, and has `expected_text` in its message.
 fn ensure_rejected(status: &Status, code: Code, field: &str, expected_text: &str) -> Result<()> {
     ensure!(status.code() == code, "{field}: {status:?}");
     let details = status.get_error_details();

@@ -1,6 +1,6 @@
-//! Clusters of real processes under faults, driven by the Rust client and the command line.
+//! Tests real multi-process clusters under faults, driven by the Rust client and the CLI.
 //!
-//! These tests wait most of the time. As one program they overlap, and are linked once.
+//! These tests spend most of their time waiting. In a single binary, they run concurrently and are linked only once.
 
 mod access;
 mod client;

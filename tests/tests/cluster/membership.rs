@@ -1,4 +1,4 @@
-//! Nodes lose their data, move, join and leave, under clients at work.
+//! Tests membership changes under load: nodes lose their data, change addresses, join and leave.
 
 use std::process::{Command, Output};
 
@@ -8,7 +8,6 @@ use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, ExitWaitOutcome, leasehold_binary};
 use leasehold_tests::{TestRun, acquire_cluster_permit};
 
-/// Exit code of what was refused.
 const EXIT_REJECTED: i32 = 65;
 
 async fn raft_id(cluster: &Cluster, id: u64) -> Result<u64> {
@@ -16,7 +15,7 @@ async fn raft_id(cluster: &Cluster, id: u64) -> Result<u64> {
     status.nodes.iter().find(|node| node.id == id).map(|node| node.member_id).context("it lists itself")
 }
 
-/// Takes the data of a node, starts it, and waits until it is whole again.
+/// Wipes a node's data, restarts the node, and waits until it has rejoined.
 async fn wipe_and_rejoin(run: &mut TestRun, id: u64) -> Result<()> {
     let fault = run.begin_fault("the data of a node are gone", Some(id));
     let before = raft_id(&run.cluster, id).await?;
@@ -29,10 +28,10 @@ async fn wipe_and_rejoin(run: &mut TestRun, id: u64) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: every node loses its data, the leader of the moment first.
+/// Takes longer than 5 s: every node loses its data in turn, starting with the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_nodes_rejoin_under_load() -> Result<()> {
-    // Small enough that they need a snapshot.
+    // Keep few enough entries that a rejoining node needs a snapshot.
     let tuning = vec!["snapshot-entries = 300".into(), "keep-entries = 50".into()];
     let options = ClusterOptions { tuning, ..ClusterOptions::default() };
     let mut run = TestRun::start_with("membership", "wiped_nodes_rejoin_under_load", options).await?;
@@ -41,11 +40,11 @@ async fn wiped_nodes_rejoin_under_load() -> Result<()> {
     for id in [leader, others[0], others[1], leader] {
         wipe_and_rejoin(&mut run, id).await?;
     }
-    // With luck, a snapshot has all that was acknowledged, and the logs have nothing of it to show for C6.
+    // C6 is not required: a snapshot may cover every acknowledged entry, leaving nothing to check in the logs.
     run.finish(&[C1, C2, C3, C4, C7, C11]).await
 }
 
-/// Takes longer than 5 s: a whole cluster starts again.
+/// Takes longer than 5 s: the whole cluster restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_recovers_when_all_peer_addresses_change() -> Result<()> {
     let mut run = TestRun::start("membership", "cluster_recovers_when_all_peer_addresses_change").await?;
@@ -68,7 +67,7 @@ fn run_cli(cluster: &Cluster, args: &[&str]) -> Result<Output> {
     Ok(Command::new(leasehold_binary()?).args(args).env("LEASEHOLD_ENDPOINTS", endpoints).output()?)
 }
 
-/// Waits until a node has ended by itself with 65, and says these words.
+/// Waits until the node exits with code 65, and checks that its log contains `expected_text`.
 async fn wait_for_rejection_exit(cluster: &mut Cluster, id: u64, expected_text: &str) -> Result<()> {
     let ExitWaitOutcome::Exited { status, .. } = cluster.wait_for_exit_or(&[id], || async { None::<()> }).await? else {
         unreachable!("nothing else was asked for")
@@ -81,7 +80,7 @@ async fn wait_for_rejection_exit(cluster: &mut Cluster, id: u64, expected_text: 
     Ok(())
 }
 
-/// Takes longer than 5 s: nodes join one after the other.
+/// Takes longer than 5 s: nodes join one at a time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -92,7 +91,7 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() -> Result<()
     for _ in 0..4 {
         let id = cluster.add_node()?;
         if id == 2 {
-            // It lists itself only, until it is started with the other one in its settings.
+            // Node 1 lists only itself as a peer until it is restarted with the new node in its configuration.
             cluster.node_mut(1).terminate()?;
             cluster.node_mut(1).start()?;
         }
@@ -110,17 +109,17 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() -> Result<()
     Ok(())
 }
 
-/// Takes longer than 5 s: several nodes end by themselves.
+/// Takes longer than 5 s: it waits for several nodes to exit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsafe_removal_old_build_and_replaced_data_dir_are_rejected() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
     cluster.node_mut(3).kill()?;
-    // The other two are needed.
+    // With node 3 down, both remaining nodes are needed for a quorum.
     let rejection = run_cli(&cluster, &["cluster", "remove", "2"])?;
     let stderr = String::from_utf8_lossy(&rejection.stderr).into_owned();
     ensure!(rejection.status.code() == Some(EXIT_REJECTED) && stderr.contains("no majority"), "{rejection:?}");
-    // A build that cannot follow does not join.
+    // A build that does not support the cluster's format level cannot join.
     let (data, backup) = (cluster.node(3).data_dir().to_owned(), cluster.dir().join("aside"));
     std::fs::rename(&data, &backup)?;
     cluster.node_mut(3).set_extra_args(&["--level-max", "1"]);
@@ -129,7 +128,7 @@ async fn unsafe_removal_old_build_and_replaced_data_dir_are_rejected() -> Result
     cluster.node_mut(3).set_extra_args(&[]);
     cluster.node_mut(3).start()?;
     cluster.wait_until_joined(3, 3).await?;
-    // The old folder comes back.
+    // Restore the old data directory.
     cluster.node_mut(3).terminate()?;
     std::fs::remove_dir_all(&data)?;
     std::fs::rename(&backup, &data)?;

@@ -1,4 +1,4 @@
-//! Nodes at different sites: long round trips, leader priorities, and clocks that disagree.
+//! Tests multi-site clusters: long round trips, leader priorities, and clock skew.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn default_tls_cluster_bootstraps_and_fails_over_at_max_round_trip() -> Re
     let status = wait_for_status(&cluster, 1, "all round trips are measured", is_measured).await?;
     let (leader, follower) = (status.leader(), status.leader() % 3 + 1);
 
-    // Only heartbeats keep an idle cluster's leader in office. These take longer than an election timeout.
+    // In an idle cluster, only heartbeats prevent a new election. Ten heartbeats take longer than an election timeout.
     let name = format!("leasehold_peer_seconds_count{{peer=\"{follower}\"}}");
     let has_idled = || async { read_metric(&cluster, leader, &name).await.ok().filter(|count| *count >= 10.0) };
     eventually(CLUSTER_TIMEOUT, "the leader sends heartbeats", has_idled).await.with_context(|| cluster.log_tails())?;
@@ -75,7 +75,8 @@ async fn default_tls_cluster_bootstraps_and_fails_over_at_max_round_trip() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_returns_to_preferred_node_except_after_manual_transfer() -> Result<()> {
-    // A spurious election on a busy machine would end the suspension.
+    // Use long election timeouts, because a spurious election on a busy machine would end the suspension of leader
+    // priorities.
     let tuning = vec!["election-min = \"2s\"".to_owned(), "election-max = \"3s\"".to_owned()];
     let mut cluster = Cluster::prepare(&ClusterOptions { tuning, ..ClusterOptions::default() })?;
     cluster.node_mut(3).set_extra_args(&["--leader-priority", "10"]);
@@ -87,7 +88,8 @@ async fn leadership_returns_to_preferred_node_except_after_manual_transfer() -> 
     let is_suspended = |status: &StatusResponse| status.advice.contains("`leasehold cluster transfer-leader 3`");
     wait_for_status(&cluster, 1, "priorities are suspended", is_suspended).await?;
 
-    // With node 3 down, the stopping leader can only transfer to node 1. That transfer suspends nothing.
+    // With node 3 down, the stopping leader can only transfer to node 1. That transfer does not suspend leader
+    // priorities.
     cluster.node_mut(3).kill()?;
     let client = Client::connect(ClientOptions::new([cluster.node(2).client_address()])).await?;
     client.lock("newer-entry").acquire().await?.release().await?;

@@ -1,4 +1,4 @@
-//! Two of three nodes are lost for good, and another cluster takes the place of theirs.
+//! Tests restoring a new cluster from a backup after two of three nodes are permanently lost.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -26,7 +26,7 @@ fn run_cli_ok(cluster: &Cluster, args: &[&str]) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// What a node answers to its health check.
+/// Returns the node's raw HTTP response to `/readyz`.
 fn readyz(cluster: &Cluster, id: u64) -> Option<String> {
     let mut connection = TcpStream::connect(cluster.node(id).http_address()).ok()?;
     connection.write_all(b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").ok()?;
@@ -35,7 +35,7 @@ fn readyz(cluster: &Cluster, id: u64) -> Option<String> {
     Some(response)
 }
 
-/// Takes a lock and gives it back, once that is possible. Returns the token.
+/// Acquires and releases a lock, retrying until that succeeds. Returns the fencing token.
 async fn next_fencing_token(cluster: &Cluster) -> Result<Token> {
     let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
     let grant = || async {
@@ -46,7 +46,7 @@ async fn next_fencing_token(cluster: &Cluster) -> Result<Token> {
     eventually(CLUSTER_TIMEOUT, "a lock is granted and released", grant).await
 }
 
-/// Takes longer than 5 s: two clusters, and a quiet time.
+/// Takes longer than 5 s: it starts two clusters and waits out a grace period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -59,7 +59,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     for id in [1, 2] {
         lost.node_mut(id).kill()?;
     }
-    // Nobody answers for the cluster any more. The data of the survivor do.
+    // Without a quorum, an online backup fails. A backup from the survivor's data directory still works.
     let failed_backup = run_cli(&lost, &["cluster", "backup"])?;
     ensure!(
         failed_backup.status.code() == Some(EXIT_UNAVAILABLE) && failed_backup.stdout.is_empty(),
@@ -77,7 +77,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     for id in [1, 2] {
         new.node_mut(id).start()?;
     }
-    // Node 3 has not joined, so this lasts.
+    // The cluster stays closed for as long as node 3 has not joined.
     let is_waiting_for_node =
         || async { readyz(&new, 1).filter(|response| response.contains("once these nodes in --peers have joined: 3")) };
     let readiness = eventually(CLUSTER_TIMEOUT, "the nodes say when the cluster opens", is_waiting_for_node)
@@ -86,7 +86,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     ensure!(readiness.starts_with("HTTP/1.1 503"), "{readiness}");
     let status = new.status(1).await.context("it answers")?;
     ensure!(status.trouble.contains("the cluster was restored"), "{status:?}");
-    // Only a node that runs: the last trouble is told.
+    // Use only a running node, because the CLI reports the last error that it encountered.
     let rejected = run_cli(&new, &["acquire", "orders", "--try", "--endpoints", &new.node(1).client_address()])?;
     let message = String::from_utf8_lossy(&rejected.stderr).into_owned();
     ensure!(rejected.status.code() == Some(EXIT_UNAVAILABLE) && message.contains("have joined: 3"), "{rejected:?}");
@@ -103,7 +103,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
         lost.node_mut(id).start()?;
     }
     for _ in 0..2 {
-        // Either may be the first.
+        // Either node may exit first.
         let running: Vec<u64> = [1, 2].into_iter().filter(|id| lost.node(*id).is_responsive()).collect();
         let ExitWaitOutcome::Exited { id, status } = lost.wait_for_exit_or(&running, || async { None::<()> }).await?
         else {
@@ -115,7 +115,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
             "node {id}: {status}:\n{message}"
         );
     }
-    // The same command line once more.
+    // Restarting with the same `--restore` flags must be safe.
     new.node_mut(2).kill()?;
     new.node_mut(2).start()?;
     new.wait_for_leader().await?;

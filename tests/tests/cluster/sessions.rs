@@ -1,5 +1,5 @@
-//! Sessions, and very many of them, on clusters of real processes: what outlives a leader, what a partition ends, and
-//! in which order.
+//! Tests sessions on real clusters: surviving leader failures, expiring during partitions, and grant order with many
+//! waiters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
-/// Clients that they belong to.
+/// Number of clients that the waiters are spread across.
 const WAITING_CLIENTS: usize = 20;
-/// Longer than ten thousand handovers take on a small and busy machine.
+/// Long enough for ten thousand handovers on a small, busy machine.
 const HANDOVERS_TIMEOUT: Duration = Duration::from_secs(300);
 
 async fn connect_with_session_ttl(endpoints: Vec<String>, ttl: Duration) -> Result<Client> {
@@ -26,7 +26,7 @@ async fn connect_with_session_ttl(endpoints: Vec<String>, ttl: Duration) -> Resu
     Ok(Client::connect(options).await?)
 }
 
-/// Takes longer than 5 s: a session has to last for longer than its time to live.
+/// Takes longer than 5 s: a session must outlive its TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -42,7 +42,7 @@ async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
         let leader = cluster.wait_for_leader().await?;
         cluster.node_mut(leader).kill()?;
         cluster.wait_for_leader().await?;
-        // Alive by the word of the new leader: it was renewed there.
+        // The new leader must report the session as alive.
         let reported = client.get_session(session).await?.session.context("the session is open")?;
         ensure!(reported.grants.len() == 5, "it holds {:?}", reported.grants);
         ensure!(exclusive.is_held() && shared.is_held() && permits.is_held() && several.is_held(), "a guard was lost");
@@ -51,7 +51,7 @@ async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
         cluster.node_mut(leader).start()?;
         cluster.wait_until_all_applied().await?;
     }
-    // Longer than its ttl: keep-alives reach whoever leads.
+    // Wait for longer than the TTL to confirm that renewals reach the current leader.
     let start = Moment::now();
     eventually(CLUSTER_TIMEOUT, "longer than the ttl", || async {
         (start.elapsed() > Duration::from_secs(6)).then_some(())
@@ -68,8 +68,8 @@ async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
     Ok(())
 }
 
-/// A call without a request id cannot be asked for again. Its wait would be granted to a session that does not know,
-/// and never gives it back.
+/// An acquire without a request id cannot be retried. If its wait survived, the lock would be granted to a session
+/// whose client never learns of the grant and never releases it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wait_without_request_id_is_canceled_when_its_node_dies() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -123,7 +123,7 @@ async fn partitioned_client_detects_loss_before_locks_are_regranted() -> Result<
         proxies.push(Proxy::start(endpoint).await?);
     }
     let ttl = Duration::from_millis(1_500);
-    // It must not find a way around its wires.
+    // Disable discovery so that the client cannot bypass the proxies.
     let mut options = ClientOptions::new(proxies.iter().map(Proxy::address)).without_discovery();
     options.session_ttl = ttl;
     let partitioned = Client::connect(options).await?;
@@ -156,7 +156,7 @@ async fn partitioned_client_detects_loss_before_locks_are_regranted() -> Result<
         for proxy in &proxies {
             proxy.heal();
         }
-        // A session that is lost is replaced by a new one.
+        // The client replaces a lost session with a new one.
         let again =
             timeout(CLUSTER_TIMEOUT, partitioned.lock("first").acquire()).await.context("it never comes back")??;
         ensure!(again.token() > first.token(), "tokens only grow");
@@ -166,7 +166,7 @@ async fn partitioned_client_detects_loss_before_locks_are_regranted() -> Result<
     Ok(())
 }
 
-/// Takes longer than 5 s: two thousand handovers, one after the other.
+/// Takes longer than 5 s: it runs two thousand sequential handovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_thousand_waiters_are_granted_in_fifo_order() -> Result<()> {
     check_fifo_grants(2_000).await
@@ -221,7 +221,8 @@ async fn check_fifo_grants(count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Who queued, in order, and who was granted, in order, by what a watch tells.
+/// Returns the owners in the order in which they queued and in the order in which they were granted the lock, according
+/// to the watch.
 async fn queue_and_grant_order(
     watch: &mut leasehold_client::Watch,
     count: usize,
@@ -232,7 +233,7 @@ async fn queue_and_grant_order(
     while granted.len() < count {
         match watch.next().await.context("the watch ended")?? {
             WatchItem::Event(event) if event.r#type() == EventType::Queued => {
-                // One that asks again keeps its place.
+                // A waiter that retries keeps its original queue position.
                 if seen.insert(event.owner.clone()) {
                     queued.push(event.owner);
                 }

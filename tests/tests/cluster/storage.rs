@@ -1,5 +1,4 @@
-//! What lies on disk: nodes that are killed while they write it, nodes that come back far behind, files that are
-//! damaged.
+//! Storage tests: nodes that are killed while writing, nodes that restart far behind the leader, and corrupt files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-/// Sets how many file descriptors a process may have; gives what it was.
+/// Sets the soft limit on open files for a process and returns the previous limit.
 fn set_open_file_limit(process: Option<Pid>, files: Option<u64>) -> Result<Option<u64>> {
     let maximum = prlimit(process, Resource::Nofile, getrlimit(Resource::Nofile))?.maximum;
     Ok(prlimit(process, Resource::Nofile, Rlimit { current: files, maximum })?.current)
@@ -23,7 +22,7 @@ fn options_with_tuning(lines: &[&str]) -> ClusterOptions {
     ClusterOptions { tuning: lines.iter().map(ToString::to_string).collect(), ..ClusterOptions::default() }
 }
 
-/// Takes longer than 5 s: nodes are killed and come back, some times.
+/// Takes longer than 5 s: nodes are killed and restarted several times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<()> {
     let tuning = ["snapshot-entries = 20", "keep-entries = 10000000", "checkpoint-interval = \"10ms\""];
@@ -46,8 +45,10 @@ async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<(
     run.finish(&[C1, C2, C4, C6, C7, C11]).await
 }
 
-/// One run in a hundred ended with the entry after which all nodes made a snapshot, and had nothing to show. Here two
-/// of three do. Takes longer than 5 s: clients have to write enough for a snapshot.
+/// If a run ends right at a snapshot, the logs have no entries for the checker. That normally happens in one run in a
+/// hundred; these settings make it two in three.
+///
+/// Takes longer than 5 s: the workload must write enough for a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checker_has_entries_to_replay_when_snapshot_covers_whole_log() -> Result<()> {
     let name = "checker_has_entries_to_replay_when_snapshot_covers_whole_log";
@@ -56,8 +57,9 @@ async fn checker_has_entries_to_replay_when_snapshot_covers_whole_log() -> Resul
     run.finish(&[C1, C11]).await
 }
 
-/// Found by the hour of faults: openraft ends a node whose snapshot fails.
-/// Takes longer than 5 s: clients have to write enough for a snapshot, twice.
+/// openraft stops a node whose snapshot build fails, so the build must wait for a free file descriptor instead.
+///
+/// Takes longer than 5 s: the workload must write enough for two snapshots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_out_of_file_descriptors_survives_and_snapshots_later() -> Result<()> {
     let tuning = ["snapshot-entries = 40", "keep-entries = 10000000"];
@@ -85,7 +87,7 @@ async fn node_out_of_file_descriptors_survives_and_snapshots_later() -> Result<(
     run.finish(&[C1, C2, C4, C11]).await
 }
 
-/// Takes longer than 5 s: the others have to get far enough ahead.
+/// Takes longer than 5 s: the other nodes must get far enough ahead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_node_catches_up_from_snapshot() -> Result<()> {
     let tuning = ["snapshot-entries = 30", "keep-entries = 5"];
@@ -117,7 +119,8 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
     let victim = 2;
     let data = cluster.node(victim).data_dir().to_owned();
     let mut rounds = 0;
-    // A log that is whole from its beginning is enough to start with; openraft purges 256 entries at a time.
+    // Write until the log has been purged, because a node with a complete log can start without its snapshot. openraft
+    // purges 256 entries at a time.
     while latest_snapshot_index(&data.join("snapshots")) < 400 {
         rounds += 1;
         ensure!(rounds < 2_000, "no such snapshot after {rounds} grants");
@@ -141,7 +144,7 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
         ("a bit of the identity", &identity, CorruptionSite::Middle),
     ] {
         corrupt_byte(file, site)?;
-        // Without its checkpoint the node needs the snapshot.
+        // Remove the checkpoint to force the node to load the snapshot.
         fs::remove_dir_all(data.join("checkpoint"))?;
         let log_offset = cluster.node(victim).log_text().len();
         cluster.node_mut(victim).start()?;
@@ -164,7 +167,7 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
         fs::remove_dir_all(&data)?;
         copy_dir(&backup, &data)?;
     }
-    // As it was, it starts.
+    // With its original files restored, the node starts.
     cluster.node_mut(victim).start()?;
     cluster.wait_until_all_applied().await?;
     Ok(())
@@ -200,7 +203,7 @@ async fn corrupt_checkpoint_is_rebuilt() -> Result<()> {
 #[derive(Clone, Copy)]
 enum CorruptionSite {
     Middle,
-    /// Our files begin with a magic of eight bytes, then the version.
+    /// The version byte, which follows the eight-byte magic.
     Version,
 }
 
@@ -215,7 +218,7 @@ fn corrupt_byte(file: &Path, site: CorruptionSite) -> Result<()> {
     Ok(fs::write(file, bytes)?)
 }
 
-/// All files below a folder, with their lengths.
+/// Returns the path and size of every file under `dir`.
 fn file_sizes(dir: &Path) -> Vec<(PathBuf, u64)> {
     all_files(dir).into_iter().map(|file| (file.clone(), fs::metadata(&file).map_or(0, |meta| meta.len()))).collect()
 }
@@ -230,13 +233,13 @@ fn all_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The longest file below a folder: what a damage hits most likely.
+/// Returns the largest file under `dir`, which is the most likely to be hit by corruption.
 fn largest_file(dir: &Path) -> Option<PathBuf> {
     file_sizes(dir).into_iter().max_by_key(|(_, bytes)| *bytes).map(|(file, _)| file)
 }
 
-/// Index of the last entry in the newest snapshot of a folder, by its name. One that is still being written has other
-/// numbers in its name.
+/// Returns the last log index of the newest snapshot in `dir`, parsed from its file name. Skips partial snapshots,
+/// whose names contain other numbers.
 fn latest_snapshot_index(dir: &Path) -> u64 {
     let is_complete = |file: &&PathBuf| file.extension().is_some_and(|extension| extension == "snap");
     let index = |file: &PathBuf| file.file_stem()?.to_str()?.split('-').nth(1)?.parse().ok();

@@ -1,4 +1,5 @@
-//! ARCHITECTURE.md names folders that are there, and each crate. `citations` checks the files that it names.
+//! Checks that ARCHITECTURE.md mentions every crate, and that the directories it mentions exist. `citations` checks the
+//! files that it mentions.
 
 use anyhow::Result;
 
@@ -8,10 +9,10 @@ use crate::repository::{CHECKOUT, Repository};
 
 const PAGE: &str = "ARCHITECTURE.md";
 
-/// Folders that a node makes for its data.
+/// Subdirectories of a node's data directory.
 const NODE_DATA_DIRS: [&str; 4] = ["checkpoint", "log", "snapshots", "wal"];
 
-/// Whether this is meant as a folder of the repository.
+/// Returns whether `code` looks like a directory in the repository.
 fn is_repo_dir(code: &str) -> bool {
     let top = code.split('/').next().unwrap_or_default();
     let is_plain = code.chars().all(|c| c.is_ascii_alphanumeric() || "_-/".contains(c));

@@ -1,4 +1,4 @@
-//! Pages and comments cite only what a reader of the repository can open.
+//! Checks that documentation and comments cite only paths and rules that exist in the repository.
 
 use std::collections::BTreeSet;
 
@@ -8,27 +8,27 @@ use crate::ensure_no_problems;
 use crate::page::{comment_lines, identifiers};
 use crate::repository::{CHECKOUT, Repository};
 
-/// How the paths of private folders and the names of private notes begin.
+/// Prefixes of private paths and private document names.
 const PRIVATE_PREFIXES: [&str; 4] = ["/home/", "/root/", "/work/", "DESIGN"];
 
-/// A name with such an ending is that of a file in this repository.
+/// A name with one of these extensions is assumed to be a file in this repository.
 const REPO_ONLY_EXTENSIONS: [&str; 2] = ["md", "rs"];
-/// The same if there is a folder before the name. Users have files with these endings, too.
+/// Extensions that users' own files also have. These imply a repository file only if the path includes a directory.
 const AMBIGUOUS_EXTENSIONS: [&str; 5] = ["patch", "proto", "py", "sh", "toml"];
 
-/// Rules of RULES.md and invariants of docs/correctness.md.
+/// Returns the ids of the rules in RULES.md and the invariants in docs/correctness.md.
 fn rule_ids(repository: &Repository) -> BTreeSet<&str> {
     let model = repository.text("crates/state-machine/RULES.md").lines().filter(|line| line.starts_with("- **M"));
     let invariants = repository.text("docs/correctness.md").lines().filter(|line| line.starts_with("| C"));
     model.chain(invariants).filter_map(|line| identifiers(line).find(|name| is_rule_id(name))).collect()
 }
 
-/// Whether this is a number such as M12 or C3.
+/// Returns whether `word` is a rule id such as M12 or C3.
 fn is_rule_id(word: &str) -> bool {
     word.strip_prefix(['M', 'C']).is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
-/// What is wrong with a word of a page or comment.
+/// Returns a problem description if `word` cites something that is not in the repository.
 fn check_word(repository: &Repository, rules: &BTreeSet<&str>, word: &str) -> Option<String> {
     if is_rule_id(word) && !rules.contains(word) {
         return Some(format!("{word} is no rule of RULES.md or docs/correctness.md: cite one that is there"));
@@ -41,7 +41,7 @@ fn check_word(repository: &Repository, rules: &BTreeSet<&str>, word: &str) -> Op
         .then(|| format!("{word} is not there: name the file or folder that has it now"))
 }
 
-/// Whether a word is meant as a path of this repository. NAME stands for any name.
+/// Returns whether `word` looks like a path in this repository. Paths with the placeholder `NAME` are ignored.
 fn is_repo_path(repository: &Repository, word: &str) -> bool {
     if word.starts_with(['/', '~', '$']) || word.contains("NAME") {
         return false;

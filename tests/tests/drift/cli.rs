@@ -1,4 +1,4 @@
-//! docs/reference/cli.md, generated from `--help`.
+//! Generates docs/reference/cli.md from `--help`.
 
 use std::process::Command;
 
@@ -7,30 +7,30 @@ use leasehold_testkit::cluster::leasehold_binary;
 
 use crate::reference::{backticked, check_or_update_page, markdown_table};
 
-/// An option that at least so many commands share is described only once.
+/// Options shared by at least this many commands are documented only once.
 const COMMON_OPTION_USES_MIN: usize = 10;
 
-/// What the program prints in an empty environment.
+/// Runs `leasehold` with an empty environment and returns its stdout followed by its stderr.
 pub(crate) fn cli_output(arguments: &[&str]) -> Result<String> {
     let output = Command::new(leasehold_binary()?).args(arguments).env_clear().output()?;
     Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
 }
 
-/// A subcommand, argument or option of a help text.
+/// A subcommand, argument or option in a help text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HelpEntry {
-    /// As it is typed: `--ttl <DUR>`.
+    /// The command-line syntax, such as `--ttl <DUR>`.
     pub(crate) syntax: String,
     text: String,
 }
 
 impl HelpEntry {
-    /// The long flag without its dashes, or nothing.
+    /// Returns the long flag without its dashes, or an empty string if there is none.
     pub(crate) fn flag(&self) -> &str {
         self.syntax.split("--").nth(1).and_then(|rest| rest.split([' ', '[']).next()).unwrap_or_default()
     }
 
-    /// The environment variable, or nothing, and the description as Markdown.
+    /// Returns the environment variable (empty if there is none) and the description as Markdown.
     pub(crate) fn env_var_and_description(&self) -> (&str, String) {
         let parts = self.text.split_once(" [env: ").and_then(|(before, rest)| Some((before, rest.split_once(']')?)));
         let (before, (variable, after)) = parts.unwrap_or((&self.text, ("", "")));
@@ -43,7 +43,7 @@ impl HelpEntry {
     }
 }
 
-/// Plain text as Markdown. Inline code stays as it is.
+/// Escapes plain text for Markdown, leaving inline code unchanged.
 fn escape_markdown(text: &str) -> String {
     let escape = |(at, part): (usize, &str)| match at % 2 {
         0 => part.replace('<', "\\<").replace('*', "\\*"),
@@ -52,14 +52,14 @@ fn escape_markdown(text: &str) -> String {
     text.split('`').enumerate().map(escape).collect::<Vec<_>>().join("`")
 }
 
-/// The parts of a help text.
+/// A parsed help text.
 #[derive(Debug, Default)]
 pub(crate) struct Help {
     about: String,
     usage: String,
     commands: Vec<HelpEntry>,
     pub(crate) options: Vec<HelpEntry>,
-    /// What follows the options, with its line breaks.
+    /// The text after the options, with line breaks preserved.
     notes: String,
 }
 
@@ -100,12 +100,12 @@ impl Help {
     }
 }
 
-/// Whether a line such as `Options:` starts a list of entries.
+/// Returns whether `line` is a section heading such as `Options:`.
 fn is_heading(line: &str) -> bool {
     line.ends_with(':') && line.split(' ').count() <= 3 && !line.starts_with("Example")
 }
 
-/// Adds the help of a command and of all its subcommands.
+/// Collects the help of a command and, recursively, of its subcommands.
 fn collect_help(command: &[&str], found: &mut Vec<(String, Help)>) -> Result<()> {
     let help = Help::from_command(command)?;
     let subcommands: Vec<String> = help.commands.iter().map(|entry| entry.syntax.clone()).collect();

@@ -1,4 +1,4 @@
-//! docs/reference/errors.md, generated from the reasons in the code and their explanations in [`EXPLANATIONS_PATH`].
+//! Generates docs/reference/errors.md from the error reasons in the code and their explanations in [`EXPLANATIONS_PATH`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,15 @@ use crate::repository::CHECKOUT;
 use crate::source::without_tests;
 
 const EXPLANATIONS_PATH: &str = "crates/frontend/src/error/reasons.txt";
-/// Maps the errors of all APIs to gRPC codes.
+/// The source file that maps the errors shared by all APIs to gRPC codes.
 const GRPC_STATUS_PATH: &str = "crates/frontend/src/error/status.rs";
-/// Maps the errors that only HTTP has to statuses.
+/// The source file that maps HTTP-only errors to status codes.
 const HTTP_STATUS_PATH: &str = "crates/frontend/src/http/v1/error.rs";
-/// Middleware passes these to `refusal` in [`HTTP`], which has one status for all of them.
+/// Middleware passes these reasons to `refusal` in [`HTTP`], which uses the same status for all of them.
 const FORBIDDEN_REASONS: [&str; 2] = ["FOREIGN_PAGE", "ONLY_TLS"];
 
-/// The reasons of a source. Each has the code on its line, or else the next code that the source names.
+/// Extracts the error reasons from `source`. Each is paired with the status code on its own line, or else with the next
+/// code in the source.
 fn parse_reasons<'a>(source: &'a str, prefix: &str) -> BTreeMap<&'a str, BTreeSet<String>> {
     let is_reason = |word: &&str| word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     let (mut found, mut pending) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
@@ -31,7 +32,7 @@ fn parse_reasons<'a>(source: &'a str, prefix: &str) -> BTreeMap<&'a str, BTreeSe
     found
 }
 
-/// `NotFound` as `NOT_FOUND`.
+/// Converts a name such as `NotFound` to `NOT_FOUND`.
 fn to_screaming_snake_case(name: &str) -> String {
     let mut text = String::new();
     for (before, letter) in " ".chars().chain(name.chars()).zip(name.chars()) {

@@ -1,14 +1,14 @@
-//! The product and its tests share every build of other people's crates.
+//! Checks that the product and its tests share the builds of all third-party crates.
 //!
-//! Cargo builds a crate again for each set of its features. If the tests ask for one more than the product does, all
-//! that builds on that crate is compiled twice: minutes for whoever runs the demo and then the tests.
+//! Cargo builds a crate once per feature set. If the tests enable a feature that the product does not, everything that
+//! depends on that crate is compiled twice. That costs minutes for anyone who runs the demo and then the tests.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-/// Crates of others, each with its features, that a build of this selection has.
+/// Returns the third-party crates in a build of `selection`, each with its enabled features.
 fn dependency_features(selection: &[&str]) -> Result<BTreeSet<String>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
@@ -19,7 +19,7 @@ fn dependency_features(selection: &[&str]) -> Result<BTreeSet<String>> {
         .context("cargo does not start")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout)?;
-    // A crate that was listed before has this mark.
+    // `cargo tree` marks crates that it has already listed with `(*)`.
     let lines = text.lines().map(|line| line.trim_end_matches(" (*)"));
     Ok(lines.filter(|line| !line.starts_with("leasehold") && !line.is_empty()).map(str::to_owned).collect())
 }

@@ -19,7 +19,7 @@ const CONSENSUS: Layers = &[
     &["integrity"],
     &["cluster"],
     &["node"],
-    &["bench_support", "fuzzing", "testing"],
+    &["counted", "fuzzing", "testing"],
 ];
 
 const FRONTEND: Layers = &[

@@ -1,4 +1,4 @@
-//! docs/reference/limits.md, generated from the values and doc comments in the code.
+//! Generates docs/reference/limits.md from the values and doc comments in the code.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,8 @@ const OPTIONS_PATH: &str = "crates/frontend/src/options/mod.rs";
 const QUOTAS_PATH: &str = "crates/frontend/src/calls/quotas.rs";
 const CALL_LIMITS_PATH: &str = "crates/frontend/src/accept/call_limits.rs";
 
-/// Limits whose name in errors is neither that of a field of [`FrontendOptions`] nor that of a constant: the name, and
-/// the file and constant that have the value.
+/// Limits whose name in errors matches neither a field of [`FrontendOptions`] nor a constant. Each entry gives that
+/// name, and the file and constant that define the value.
 const RENAMED_LIMITS: &[(&str, &str, &str)] = &[
     ("cluster_leases_max", LIMITS_PATH, "LEASES_MAX"),
     ("connection_streams_max", CALL_LIMITS_PATH, "STREAMS_MAX"),
@@ -24,7 +24,8 @@ const RENAMED_LIMITS: &[(&str, &str, &str)] = &[
     ("expensive_scripts_max", "crates/frontend/src/redis/server.rs", "EXPENSIVE_SCRIPTS_PER_SECOND"),
 ];
 
-/// Limits that errors do not name: what is limited, and the file and constant that have the value.
+/// Limits that are not named in errors. Each entry gives a description, and the file and constant that define the
+/// value.
 const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
     ("Duration of a call", LIMITS_PATH, "CALL_MS_MAX"),
     ("Length of a namespace name", LIMITS_PATH, "NAMESPACE_BYTES_MAX"),
@@ -57,27 +58,27 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// The sources that can name a limit in an error.
+/// Returns the sources that can name a limit in an error, without their tests.
 fn product_sources(repository: &Repository) -> impl Iterator<Item = &str> {
     let crates = ["crates/frontend/src/", "crates/state-machine/src/"];
     let is_product_source = move |path: &str| path.ends_with(".rs") && crates.iter().any(|it| path.starts_with(it));
     repository.0.iter().filter(move |(path, _)| is_product_source(path)).map(|(_, text)| without_tests(text))
 }
 
-/// The limits that errors name: strings of the product that end in `_max`.
+/// Returns all string literals in the product sources that end in `_max`.
 fn limits_named_in_errors(repository: &Repository) -> BTreeSet<&str> {
     let is_limit = |text: &&str| text.ends_with("_max") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
     product_sources(repository).flat_map(|text| text.split('"').filter(is_limit)).collect()
 }
 
-/// A number with thousands separators.
+/// Formats a number with thousands separators.
 fn format_number(value: u64) -> String {
     let digits = value.to_string();
     let groups: Vec<&[u8]> = digits.as_bytes().rchunks(3).rev().collect();
     String::from_utf8_lossy(&groups.join(&b',')).into_owned()
 }
 
-/// A value in the largest unit that divides it.
+/// Formats a value in the largest unit that divides it evenly.
 fn format_value(unit: LimitUnit, value: u64) -> String {
     let units: &[(u64, &str)] = match unit {
         LimitUnit::Count => &[],
@@ -88,7 +89,7 @@ fn format_value(unit: LimitUnit, value: u64) -> String {
     unit.map_or_else(|| format_number(value), |(size, unit)| format!("{} {unit}", format_number(value / size)))
 }
 
-/// The unit that the name of a field or constant implies.
+/// Infers the unit from the name of a field or constant.
 fn unit_of(name: &str) -> LimitUnit {
     match name.to_lowercase() {
         name if name.contains("bytes") => LimitUnit::Bytes,
@@ -97,13 +98,12 @@ fn unit_of(name: &str) -> LimitUnit {
     }
 }
 
-/// The value and the doc comment of a constant.
 fn constant_value_and_doc(source: &str, name: &str) -> Option<[String; 2]> {
     let constant = constants(source).into_iter().find(|constant| constant.name == name)?;
     Some([format_value(unit_of(name), evaluate(constant.type_and_value.split_once(" = ")?.1)?), constant.doc])
 }
 
-/// The default and the doc comment of a field of [`FrontendOptions`].
+/// Returns the default value and the doc comment of a field of [`FrontendOptions`].
 fn option_default_and_doc(name: &str) -> Option<[String; 2]> {
     let field =
         struct_fields(CHECKOUT.text(OPTIONS_PATH), "FrontendOptions").into_iter().find(|field| field.name == name)?;
@@ -115,7 +115,7 @@ fn option_default_and_doc(name: &str) -> Option<[String; 2]> {
     ])
 }
 
-/// The limits that operators can change, by the names that they type.
+/// Renders the table of limits that operators can change, under their command-line names.
 fn adjustable_limits_table() -> Result<String> {
     let fields = struct_fields(CHECKOUT.text(LIMITS_PATH), "Limits");
     let row = |limit: Limit| {
@@ -131,13 +131,13 @@ fn adjustable_limits_table() -> Result<String> {
     Ok(markdown_table(["Limit", "Name in errors and metrics", "Default", "Range", "Description"], rows))
 }
 
-/// The value and description of a limit that is one principal's share of another.
+/// Returns the value and description of a limit that is a principal's share of another limit.
 fn principal_share_value_and_doc(name: &str) -> [String; 2] {
     let resource = name.trim_start_matches("principal_").trim_end_matches("_max").replace("http_", "HTTP ");
     ["a share".to_owned(), format!("One principal may use three quarters of the {resource} that others leave free.")]
 }
 
-/// The other limits that errors name.
+/// Renders the table of fixed limits that are named in errors.
 fn fixed_limits_table() -> Result<String> {
     let connections = FrontendOptions::default().connections_max as u64;
     let row = |name: &str| {

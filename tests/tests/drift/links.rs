@@ -1,4 +1,4 @@
-//! Links of pages lead to files and headings that are there.
+//! Checks that links in the documentation point to existing files and headings.
 
 use anyhow::Result;
 
@@ -6,7 +6,7 @@ use crate::ensure_no_problems;
 use crate::page::prose_lines;
 use crate::repository::{CHECKOUT, Repository};
 
-/// The anchors that GitHub gives to the headings of a page.
+/// Returns the anchors that GitHub generates for the headings of a page.
 fn anchors(page: &str) -> Vec<String> {
     let anchor = |heading: &str| {
         let text = heading.trim_start_matches('#').trim().to_lowercase();
@@ -15,7 +15,8 @@ fn anchors(page: &str) -> Vec<String> {
     prose_lines(page).into_iter().filter(|(_, line)| line.starts_with('#')).map(|(_, line)| anchor(line)).collect()
 }
 
-/// The path from the top that a link of a page means. None: it leads out of the repository.
+/// Resolves a link on `page` to a path relative to the repository root. Returns `None` if it points outside the
+/// repository.
 fn resolve(page: &str, link: &str) -> Option<String> {
     if link.is_empty() {
         return Some(page.to_owned());
@@ -32,7 +33,7 @@ fn resolve(page: &str, link: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// What is wrong with a link.
+/// Returns a problem description if the link is broken.
 fn check_link(repository: &Repository, page: &str, link: &str) -> Option<String> {
     if link.contains("://") {
         return None;

@@ -1,4 +1,4 @@
-//! Pages and comments say what is true of the code. A finding names the file, the line and what to do.
+//! Checks that documentation and comments match the code. Each problem names the file, the line and the fix.
 
 mod architecture;
 mod citations;
@@ -18,7 +18,7 @@ mod style;
 
 use anyhow::{Result, ensure};
 
-/// Fails with all findings, a line each.
+/// Returns an error that lists all problems, one per line, if there are any.
 fn ensure_no_problems(problems: &[String]) -> Result<()> {
     ensure!(problems.is_empty(), "pages or comments are not as the code is:\n{}", problems.join("\n"));
     Ok(())

@@ -1,4 +1,4 @@
-//! docs/reference/metrics.md, generated from what a node exports.
+//! Generates docs/reference/metrics.md from the metrics that a node exports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -12,16 +12,15 @@ use crate::reference::{backticked, check_or_update_page, markdown_table};
 use crate::repository::CHECKOUT;
 use crate::source::{constants, without_tests};
 
-/// Type and help text, by name.
+/// Maps each metric name to its type and help text.
 type Metrics = BTreeMap<String, [String; 2]>;
 
-/// The names in a source.
 fn metric_names_in_source(source: &str) -> BTreeSet<&str> {
     let is_name = |text: &&str| text.starts_with("leasehold_") && identifiers(text).count() == 1;
     without_tests(source).split('"').filter(is_name).collect()
 }
 
-/// The metrics in the text format of Prometheus.
+/// Parses the Prometheus text exposition format.
 fn parse_exposition(text: &str) -> Metrics {
     let lines = |prefix| text.lines().filter_map(move |line| line.strip_prefix(prefix)?.split_once(' '));
     let help: BTreeMap<&str, &str> = lines("# HELP ").collect();
@@ -29,8 +28,8 @@ fn parse_exposition(text: &str) -> Metrics {
     lines("# TYPE ").filter_map(metric).collect()
 }
 
-/// The metrics that a source declares with `describe_counter!` and the like. A node exports them only after their
-/// first event.
+/// Returns the metrics that `source` declares with `describe_counter!` and similar macros. A node exports these only
+/// after they are first recorded.
 fn parse_describe_macros(source: &str) -> Metrics {
     let constants = constants(source);
     let metric = |call: &str| {

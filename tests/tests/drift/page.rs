@@ -1,6 +1,6 @@
-//! What people read in a file: the parts of a page, and the comments of a source.
+//! Extracts human-readable text from files: the parts of a Markdown page, and the comments in source code.
 
-/// The lines of a page with their numbers. Those of fenced blocks are empty.
+/// Returns the numbered lines of a page. Lines in fenced blocks are returned empty.
 pub(crate) fn prose_lines<'a>(page: &'a str) -> Vec<(usize, &'a str)> {
     let mut is_fenced = false;
     let unfenced = |(number, line): (usize, &'a str)| {
@@ -11,17 +11,17 @@ pub(crate) fn prose_lines<'a>(page: &'a str) -> Vec<(usize, &'a str)> {
     (1..).zip(page.lines()).map(unfenced).collect()
 }
 
-/// What stands between backticks.
+/// Returns the spans between backticks.
 pub(crate) fn inline_code(line: &str) -> Vec<&str> {
     line.split('`').skip(1).step_by(2).collect()
 }
 
-/// Names as they stand in programs.
+/// Splits `text` into identifiers.
 pub(crate) fn identifiers(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
 }
 
-/// The comments of a source, with the numbers of their lines. Other files have none.
+/// Returns the comments in a source file, with their line numbers. Returns nothing for other file types.
 pub(crate) fn comment_lines<'a>(path: &str, text: &'a str) -> Vec<(usize, &'a str)> {
     let marker = match path.rsplit_once('.') {
         Some((_, "rs" | "proto" | "patch" | "go" | "java" | "js" | "php")) => "//",
@@ -36,7 +36,7 @@ pub(crate) fn comment_lines<'a>(path: &str, text: &'a str) -> Vec<(usize, &'a st
         if was_in_docstring || marker == "#" && line.trim_start().starts_with("\"\"\"") {
             return Some((number, line));
         }
-        // A mark inside a word belongs to an address or to code.
+        // A marker inside a word is part of a URL or of code.
         let starts_comment = |at: &usize| line[..*at].chars().next_back().is_none_or(|c| c.is_whitespace() || c == '+');
         let at = line.match_indices(marker).map(|(at, _)| at).find(starts_comment)?;
         Some((number, &line[at + marker.len()..]))

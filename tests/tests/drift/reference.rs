@@ -1,7 +1,7 @@
-//! The generated parts of the pages in docs/reference.
+//! Checks and updates the generated sections of the pages in docs/reference.
 //!
-//! A part lies between the lines `<!-- generated: NAME -->` and `<!-- end -->`. The tests whose names start with
-//! `reference_` generate each part and compare it with the page. `tests/run generate-reference` writes the pages
+//! A section lies between the lines `<!-- generated: NAME -->` and `<!-- end -->`. The tests whose names start with
+//! `reference_` generate each section and compare it with the page. `tests/run generate-reference` updates the pages
 //! instead.
 
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::repository::CHECKOUT;
 
 const END_MARKER: &str = "<!-- end -->";
 
-/// The page with these parts, each given by name and text.
+/// Returns `page` with its generated sections replaced. Each section is given as a name and its text.
 fn replace_generated_sections(page: &str, sections: &[(&str, String)]) -> Result<String> {
     sections.iter().try_fold(page.to_owned(), |page, (name, text)| {
         let start = format!("<!-- generated: {name} -->");
@@ -23,7 +23,7 @@ fn replace_generated_sections(page: &str, sections: &[(&str, String)]) -> Result
     })
 }
 
-/// Fails with the first line that differs.
+/// Returns an error that shows the first differing line, if there is one.
 fn compare(path: &str, page: &str, generated: &str) -> Result<()> {
     let mut lines = (1..).zip(page.lines().chain([""]).zip(generated.lines().chain([""])));
     if let Some((number, (old, new))) = lines.find(|(_, (old, new))| old != new) {
@@ -32,7 +32,7 @@ fn compare(path: &str, page: &str, generated: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a page has these parts, or writes them into it.
+/// Checks that the page contains `sections`, or updates the page if `LEASEHOLD_REFERENCE` is `write`.
 pub(crate) fn check_or_update_page(name: &str, sections: &[(&str, String)]) -> Result<()> {
     let path = format!("docs/reference/{name}.md");
     let page = CHECKOUT.text(&path);
@@ -43,13 +43,12 @@ pub(crate) fn check_or_update_page(name: &str, sections: &[(&str, String)]) -> R
     compare(&path, page, &generated)
 }
 
-/// A Markdown table.
 pub(crate) fn markdown_table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let line = |cells: [String; N]| format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|")).join(" | "));
     [head, ["---"; N]].map(|cells| cells.map(str::to_owned)).into_iter().chain(rows).map(line).collect()
 }
 
-/// A name as inline code. An empty name stays empty.
+/// Formats a name as inline code. An empty name stays empty.
 pub(crate) fn backticked(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!("`{name}`") }
 }

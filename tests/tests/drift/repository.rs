@@ -1,14 +1,14 @@
-//! The files of this repository.
+//! An in-memory copy of the repository's files.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// Folders in which nobody reads: what programs write, packages of others, and the inputs of the fuzzer.
+/// Directories that hold no hand-written text: generated output, third-party packages, and fuzzer inputs.
 const IGNORED_DIRS: [&str; 6] = [".git", ".leasehold-local", "artifacts", "corpus", "node_modules", "target"];
 
-/// Files by their paths from the top, with their texts. A file that is no text has an empty one.
+/// File contents, keyed by path from the repository root. Binary files have empty contents.
 pub(crate) struct Repository(pub(crate) BTreeMap<String, String>);
 
 /// The checkout that this test was built from.
@@ -38,14 +38,14 @@ impl Repository {
         Self(files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect())
     }
 
-    /// Whether this is the path of a file or folder from the top. The top itself is an empty path.
+    /// Returns whether a file or directory exists at `path`, relative to the root. The empty path is the root itself.
     pub(crate) fn has_path(&self, path: &str) -> bool {
         let is_under_path =
             |file: &String| file.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         path.is_empty() || self.0.keys().any(is_under_path)
     }
 
-    /// Whether the path of a file or folder ends so. People leave out the beginning where it is clear.
+    /// Returns whether the path of any file or directory ends with `path`. Authors often omit an obvious prefix.
     pub(crate) fn has_path_suffix(&self, path: &str) -> bool {
         self.0.keys().any(|file| format!("/{file}/").contains(&format!("/{path}/")))
     }

@@ -1,4 +1,4 @@
-//! docs/reference/settings.md, generated from `serve --help` and from the doc comments of the config file's structs.
+//! Generates docs/reference/settings.md from `serve --help` and the doc comments of the config file structs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use crate::reference::{backticked, check_or_update_page, markdown_table};
 use crate::repository::{CHECKOUT, Repository};
 use crate::source::struct_fields;
 
-/// The folder with the structs of the config file. Their names start with `File`.
+/// The directory that contains the config file structs, whose names start with `File`.
 const CONFIG_DIR: &str = "crates/leasehold/src/config/";
 
-/// The keys that a table of the config file can have, as the refusal of an unknown key lists them. A key that is no
-/// table has none.
+/// Returns the valid keys of a config table, taken from the error message for an unknown key. Returns an empty list if
+/// `table` is not a table.
 fn table_keys(table: &str) -> Result<Vec<String>> {
     let file = tempfile::NamedTempFile::new()?;
     let path = file.path().to_string_lossy();
@@ -30,7 +30,7 @@ fn table_keys(table: &str) -> Result<Vec<String>> {
     Ok(Vec::new())
 }
 
-/// Adds the keys of a table and of the tables in it, as `table.key`.
+/// Collects the keys of a table and its nested tables, in the form `table.key`.
 fn collect_keys(table: &str, found: &mut BTreeSet<String>) -> Result<()> {
     for key in table_keys(table)? {
         let key = if table.is_empty() { key } else { format!("{table}.{key}") };
@@ -43,7 +43,7 @@ fn collect_keys(table: &str, found: &mut BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-/// Adds the doc comments of a struct and of the structs in it, by `table.key`.
+/// Collects the field doc comments of a struct and its nested structs, keyed by `table.key`.
 fn collect_docs(name: &str, prefix: &str, found: &mut BTreeMap<String, String>) {
     let sources = CHECKOUT.0.iter().filter(|(path, _)| path.starts_with(CONFIG_DIR));
     for field in sources.flat_map(|(_, source)| struct_fields(source, name)) {
@@ -55,12 +55,12 @@ fn collect_docs(name: &str, prefix: &str, found: &mut BTreeMap<String, String>) 
     }
 }
 
-/// The variables that a text names.
+/// Returns the `LEASEHOLD_*` variables mentioned in `text`.
 fn env_vars(text: &str) -> Vec<String> {
     identifiers(text).filter(|name| name.starts_with("LEASEHOLD_")).map(str::to_owned).collect()
 }
 
-/// Names on all pages that are not among the known ones.
+/// Reports every name that `names` extracts from a page and that is not in `known`.
 fn find_unknown_names(
     repository: &Repository,
     names: impl Fn(&str) -> Vec<String>,
@@ -76,7 +76,7 @@ fn find_unknown_names(
     problems
 }
 
-/// The keys of `[tuning]` that a line names. Other pages name them, too.
+/// Returns the `[tuning]` keys mentioned in `line`. These also appear outside the settings reference.
 fn tuning_keys(line: &str) -> Vec<String> {
     inline_code(line).into_iter().filter(|code| code.starts_with("tuning.")).map(str::to_owned).collect()
 }
@@ -109,7 +109,7 @@ fn reference_page_for_settings_is_up_to_date() -> Result<()> {
     )
 }
 
-/// Pages also tell of variables that only tests and scripts read.
+/// Searches all sources, because the documentation also mentions variables that only tests and scripts read.
 #[test]
 fn documented_env_vars_are_used_in_code() -> Result<()> {
     let sources = CHECKOUT.0.iter().filter(|(path, _)| !path.ends_with(".md"));

@@ -1,16 +1,16 @@
-//! Reads fields and constants, with their doc comments, from Rust sources that rustfmt has formatted.
+//! Extracts fields and constants, with their doc comments, from rustfmt-formatted Rust sources.
 
 /// A field or a constant.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SourceItem<'a> {
     pub(crate) name: &'a str,
-    /// What follows the colon: the type, and the value of a constant.
+    /// The text after the colon: the type and, for a constant, its value.
     pub(crate) type_and_value: &'a str,
-    /// The doc comment on one line, without the brackets of links.
+    /// The doc comment, joined into one line and with link brackets removed.
     pub(crate) doc: String,
 }
 
-/// The items that `declared` recognizes among these lines.
+/// Returns the items in `lines` that `match_declaration` recognizes.
 fn parse_items<'a>(
     lines: impl Iterator<Item = &'a str>,
     match_declaration: fn(&'a str) -> Option<&'a str>,
@@ -30,19 +30,18 @@ fn parse_items<'a>(
     items
 }
 
-/// The fields of a struct.
 pub(crate) fn struct_fields<'a>(source: &'a str, name: &str) -> Vec<SourceItem<'a>> {
     let head = format!("struct {name} {{");
     let body = source.lines().skip_while(|line| !line.ends_with(&head)).skip(1).take_while(|line| *line != "}");
     parse_items(body, |line| Some(line).filter(|line| !line.starts_with("//")))
 }
 
-/// The constants that fit on one line.
+/// Returns the constants that are declared on a single line.
 pub(crate) fn constants(source: &str) -> Vec<SourceItem<'_>> {
     parse_items(source.lines(), |line| line.strip_prefix("const "))
 }
 
-/// The value of a number such as `1_024`, or of a product or shift of such numbers.
+/// Evaluates an integer literal such as `1_024`, or a product or left shift of such literals.
 pub(crate) fn evaluate(expression: &str) -> Option<u64> {
     if let Some((value, bits)) = expression.split_once(" << ") {
         return Some(evaluate(value)? << evaluate(bits)?);
@@ -50,7 +49,7 @@ pub(crate) fn evaluate(expression: &str) -> Option<u64> {
     expression.split(" * ").map(|factor| factor.replace('_', "").parse::<u64>().ok()).product()
 }
 
-/// The source without its unit tests.
+/// Returns `source` without its unit test module.
 pub(crate) fn without_tests(source: &str) -> &str {
     source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default()
 }

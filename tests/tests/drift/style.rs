@@ -1,4 +1,4 @@
-//! How pages are written: a paragraph is one line, and there are no dates.
+//! Checks the documentation style rules: one line per paragraph, and no dates.
 
 use anyhow::Result;
 
@@ -6,7 +6,7 @@ use crate::ensure_no_problems;
 use crate::page::prose_lines;
 use crate::repository::CHECKOUT;
 
-/// Whether a line has a date such as 2000-01-31.
+/// Returns whether `line` contains a date in the form YYYY-MM-DD.
 fn has_date(line: &str) -> bool {
     let is_date = |text: &[u8]| {
         let fits = |(at, byte): (usize, &u8)| if [4, 7].contains(&at) { *byte == b'-' } else { byte.is_ascii_digit() };
@@ -15,13 +15,12 @@ fn has_date(line: &str) -> bool {
     line.as_bytes().windows(10).any(is_date)
 }
 
-/// Whether a line begins an entry of a list.
 fn is_list_item(line: &str) -> bool {
     let marker = line.trim_start_matches(|c: char| c.is_ascii_digit()).split(' ').next();
     marker.is_some_and(|marker| ["-", "*", "."].contains(&marker))
 }
 
-/// What is wrong with the form of a page, with the lines.
+/// Returns the style violations in a page, with their line numbers.
 fn find_problems(page: &str) -> Vec<(usize, &'static str)> {
     let mut problems = Vec::new();
     let mut paragraph_lines = 0;
@@ -35,7 +34,7 @@ fn find_problems(page: &str) -> Vec<(usize, &'static str)> {
         if paragraph_lines == 2 {
             problems.push((number, "this paragraph has several lines: put it into one"));
         }
-        // The changelog has the dates of releases in its headings.
+        // Headings are exempt because the changelog puts release dates there.
         if has_date(line) && !line.starts_with('#') {
             problems.push((number, "a date: say what is true now"));
         }

@@ -1,4 +1,4 @@
-//! What a node comes by when it is new, and its cluster with it.
+//! Failpoints hit while a new node bootstraps a cluster.
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions, LimitChange};
@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 
 use super::harness::{FailpointEffect, acquire_cluster_permit, choose_effects, report_failpoint};
 
-/// The failpoint, the node, and how many hits pass before.
+/// Each case is a failpoint, a node, and the number of hits to skip.
 pub(crate) const CASES: &[(&str, u64, u64)] = &[
     ("identity::create::before", 1, 0),
     ("record::create::before", 1, 0),
@@ -23,13 +23,13 @@ pub(crate) const CASES: &[(&str, u64, u64)] = &[
     ("identity::create::after", 2, 0),
     ("log::create::before", 1, 0),
     ("log::create::after", 2, 0),
-    // The folder of the log, and the file that says what it is.
+    // The log directory and the file that identifies it.
     ("folder::sync::before", 1, 1),
     ("record::create::before", 2, 1),
     ("record::rename::before", 1, 1),
     ("record::rename::after", 2, 1),
     ("formation::ask::before", 1, 0),
-    // The cluster is recorded by the node that makes it, and by one that its leader speaks to.
+    // The cluster id is recorded both by the bootstrapping node and by a node that the leader contacts.
     ("identity::join::before", 1, 0),
     ("identity::join::before", 2, 0),
     ("record::rename::before", 1, 2),
@@ -49,7 +49,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
     let fired = || async { failpoints.get(point).await.is_ok_and(|point| point.fired > 0).then_some(()) };
     let outcome = match cluster.wait_for_exit_or(&[id], fired).await? {
         ExitWaitOutcome::ConditionMet(()) if effect == FailpointEffect::Abort => {
-            // It is on its way out.
+            // The process is about to exit.
             let ExitWaitOutcome::Exited { status, .. } =
                 cluster.wait_for_exit_or(&[id], || async { None::<()> }).await?
             else {
@@ -60,7 +60,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
         ExitWaitOutcome::Exited { status, .. } => format!("ended with {status}"),
         ExitWaitOutcome::ConditionMet(()) => "went on".to_owned(),
     };
-    // It may have gone on for a moment only.
+    // The node may have exited shortly after the check above.
     cluster.node_mut(id).exit_status();
     cluster.node_mut(id).clear_startup_failpoints();
     if !cluster.node(id).is_responsive() {
@@ -68,7 +68,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
     }
     cluster.wait_for_leader().await?;
     let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
-    // A leader is not all that a new cluster needs: it is founded a moment later.
+    // Retry, because the bootstrap command is applied shortly after the leader is elected.
     let grant = || async {
         let grant = client.lock("a").acquire().await.ok()?;
         let token = grant.token();
@@ -104,8 +104,8 @@ async fn survives_faults_in_new_cluster_even_cases() -> Result<()> {
     sweep(1).await
 }
 
-/// What a node comes by that founds a cluster in the place of a lost one, and how many hits pass before: the entries of
-/// the membership and of the new leader come first.
+/// Failpoints hit while restoring a cluster, each with the number of hits to skip. The membership entry and the new
+/// leader's entry are applied first.
 const RESTORE_CASES: [(&str, u64); 6] = [
     ("formation::initialize::before", 0),
     ("formation::initialize::after", 0),
@@ -115,7 +115,7 @@ const RESTORE_CASES: [(&str, u64); 6] = [
     ("apply::entry::after", 2),
 ];
 
-/// All that is restored comes with one entry, so nothing is ever there in part.
+/// A restore is a single log entry, so it can never be partially applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_crashes_during_restore() -> Result<()> {
     let _permit = turn().await?;
@@ -126,7 +126,7 @@ async fn survives_crashes_during_restore() -> Result<()> {
     let set = || async { leasehold_client::set_limits(&client, Some("billing"), vec![change.clone()]).await.ok() };
     eventually(CLUSTER_TIMEOUT, "a limit is set", set).await?;
     for (point, skipped_hits) in RESTORE_CASES {
-        // Each time from a backup of the cluster that was restored before.
+        // Each round uses a backup of the cluster restored in the previous round.
         let file = cluster.dir().join("backup");
         std::fs::write(&file, leasehold_client::cluster_backup(&client).await?)?;
         cluster.node_mut(1).kill()?;

@@ -1,4 +1,4 @@
-//! What a node comes by while it writes its checkpoint anew, because most of the file is free.
+//! Failpoints hit while a node compacts a checkpoint whose file is mostly free space.
 
 use std::fs::File;
 
@@ -7,7 +7,7 @@ use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
 
 use super::harness::{Harness, choose_effects, frequent_snapshot_options, report_failpoint};
 
-/// More than the file may take for a few rows.
+/// Larger than the file is allowed to be for only a few rows.
 const INFLATED_FILE_BYTES: u64 = 80 << 20;
 
 pub(crate) const CASES: [&str; 3] =
@@ -22,7 +22,7 @@ async fn survives_faults_during_checkpoint_compaction() -> Result<()> {
             let victim = harness.random_follower().await?;
             let fault = harness.run.begin_fault(point, Some(victim));
             harness.failpoints(victim).set(point, effect.action()).await?;
-            // As long as after many large rows that have gone.
+            // Inflate the file, as if many large rows had been deleted.
             let db_file = harness.run.cluster.node(victim).data_dir().join("checkpoint/db");
             File::options().write(true).open(db_file)?.set_len(INFLATED_FILE_BYTES)?;
             let outcome = harness.wait_for_failpoint_and_heal(&[victim], point, effect, &[]).await?;

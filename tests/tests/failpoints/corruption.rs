@@ -1,4 +1,5 @@
-//! A node whose files were damaged while it was down refuses them by name, or comes to the same state as the others.
+//! A node whose files were corrupted while it was down must either exit with an error that names them, or converge to
+//! the same state as the other nodes.
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
@@ -8,7 +9,7 @@ use rand::Rng;
 
 use super::harness::{Harness, frequent_snapshot_options, report_outcome};
 
-/// Damages of every kind to every part.
+/// Number of times that each kind of corruption is applied to each file.
 const ROUNDS: usize = 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,7 +36,7 @@ async fn corrupt_files_are_rejected_or_repaired() -> Result<()> {
                     let log_text = harness.run.cluster.node(victim).log_text()[log_offset..].to_owned();
                     let context = format!("{corruption:?} of {} (seed {seed}): {status}:\n{log_text}", file.display());
                     ensure!(status.code() == Some(70), "{context}");
-                    // At least the folder that it lies in.
+                    // The error must name at least the directory that contains the file.
                     let dir = file.strip_prefix(&data)?.components().next().context("it lies in the data folder")?;
                     let expected_path = data.join(dir);
                     ensure!(log_text.contains(&*expected_path.to_string_lossy()), "it names no file; {context}");

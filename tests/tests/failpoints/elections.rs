@@ -1,4 +1,4 @@
-//! What nodes come by while they elect a leader.
+//! Failpoints hit during leader election.
 
 use anyhow::Result;
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
@@ -27,7 +27,7 @@ async fn survives_faults_during_election() -> Result<()> {
                 harness.failpoints(*id).set(point, effect.action()).await?;
             }
             harness.run.cluster.node_mut(leader).kill()?;
-            // Whichever of them comes by first; the other one may too.
+            // Wait for whichever follower hits the failpoint first. The other one may hit it too.
             let outcome = harness.wait_for_failpoint_and_heal(&followers, point, effect, &[leader]).await?;
             harness.run.end_fault(fault);
             tell(point, effect, &format!("candidate or voter {outcome}"));

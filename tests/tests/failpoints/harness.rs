@@ -1,4 +1,4 @@
-//! One cluster at work, to which one thing after the other is done.
+//! A harness that injects faults, one at a time, into a cluster under load.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -14,19 +14,19 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Clusters side by side: what a small machine can run.
+/// The number of clusters that a small machine can run concurrently.
 const CONCURRENT_CLUSTERS: usize = 2;
-/// Entries that a node applies after an error at a failpoint: then the error did not end it.
+/// A node has survived an injected error once it has applied this many more entries.
 const SURVIVAL_ENTRIES: u64 = 20;
-/// Exit code of a node that failed.
+/// Exit code of a node that hit a fatal error.
 pub(crate) const EXIT_INTERNAL: i32 = 70;
 
 static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_CLUSTERS);
 
-/// What happens at a failpoint.
+/// The fault injected at a failpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailpointEffect {
-    /// The process ends.
+    /// The process is killed.
     Abort,
     /// The step fails with EIO.
     IoError,
@@ -43,7 +43,7 @@ impl FailpointEffect {
         }
     }
 
-    /// What a node that stops over it says.
+    /// Returns the message that a node logs when this fault stops it.
     fn expected_log_message(self) -> &'static str {
         match self {
             Self::Abort => "a failpoint fires",
@@ -53,17 +53,17 @@ impl FailpointEffect {
     }
 }
 
-/// Whether everything is tried, or what the seed chooses.
+/// Returns whether to try every combination, rather than a subset chosen by the seed.
 pub(crate) fn is_full_sweep() -> bool {
     std::env::var("LEASEHOLD_SWEEP").is_ok_and(|sweep| sweep == "full")
 }
 
-/// Whether an error can be returned at a failpoint.
+/// Returns whether `point` supports injecting an error.
 pub(crate) fn can_return_error(point: &str) -> bool {
     POINTS.iter().any(|known| known.name == point && matches!(known.kind, Kind::Fallible | Kind::FallibleSkippable))
 }
 
-/// The effects that are to be tried at a failpoint.
+/// Returns the effects to test at `point`, depending on `LEASEHOLD_SWEEP`.
 pub(crate) fn choose_effects(point: &str, rng: &mut StdRng) -> Vec<FailpointEffect> {
     let error = if rng.random() { FailpointEffect::IoError } else { FailpointEffect::DiskFull };
     match std::env::var("LEASEHOLD_SWEEP").as_deref() {
@@ -74,22 +74,23 @@ pub(crate) fn choose_effects(point: &str, rng: &mut StdRng) -> Vec<FailpointEffe
     }
 }
 
-/// A turn of those that run side by side.
+/// Waits until another cluster may be started.
 pub(crate) async fn acquire_cluster_permit() -> Result<SemaphorePermit<'static>> {
     Ok(CLUSTER_PERMITS.acquire().await?)
 }
 
-/// Settings under which everything happens often.
+/// Returns options that make snapshots and checkpoints frequent.
 pub(crate) fn frequent_snapshot_options(keep_entries: u64) -> ClusterOptions {
     let keep = format!("keep-entries = {keep_entries}");
     let frequent_writes = ["snapshot-entries = 60", &keep, "checkpoint-interval = \"50ms\""];
-    // Not what this is about: on a busy machine the cluster is to elect a leader when a failpoint has ended one.
+    // Avoid spurious elections on a busy machine. The cluster should only elect a new leader when a failpoint has
+    // killed the old one.
     let slow_elections = ["heartbeat = \"100ms\"", "election-min = \"600ms\"", "election-max = \"1200ms\""];
     let tuning = frequent_writes.iter().chain(&slow_elections).map(ToString::to_string).collect();
     ClusterOptions { tuning, failpoints: true, ..ClusterOptions::default() }
 }
 
-/// A cluster at work.
+/// A cluster under load, with failpoints enabled.
 pub(crate) struct Harness {
     pub(crate) run: TestRun,
     pub(crate) rng: StdRng,
@@ -118,7 +119,7 @@ impl Harness {
         followers.choose(&mut self.rng).copied().context("there are followers")
     }
 
-    /// Arms a failpoint on running nodes; some hits pass before.
+    /// Arms a failpoint on running nodes. It randomly fires on the first or the second hit.
     pub(crate) async fn arm(&mut self, nodes: &[u64], point: &str, effect: FailpointEffect) -> Result<()> {
         let skipped_hits = self.rng.random_range(0..2);
         for id in nodes {
@@ -127,9 +128,8 @@ impl Harness {
         Ok(())
     }
 
-    /// Waits until a failpoint that is armed on these nodes has had its effect on one of them; starts that one again if
-    /// it ended, and waits until the cluster is whole. `down` are nodes that were ended on purpose. Tells what
-    /// happened.
+    /// Waits until the armed failpoint fires on one of `nodes`, restarts that node if it exited, and waits for the
+    /// cluster to recover. `down` lists nodes that were stopped on purpose. Returns a description of the outcome.
     pub(crate) async fn wait_for_failpoint_and_heal(
         &mut self,
         nodes: &[u64],
@@ -142,7 +142,7 @@ impl Harness {
         let clients: Vec<(u64, FailpointClient)> = nodes.iter().map(|id| (*id, self.failpoints(*id))).collect();
         let fired = || async {
             for (id, failpoints) in &clients {
-                // One that has just ended, or not come up yet, does not answer.
+                // The request fails if the node has just exited or has not started yet.
                 if failpoints.get(point).await.is_ok_and(|point| point.fired > 0) {
                     return Some(*id);
                 }
@@ -163,12 +163,12 @@ impl Harness {
         Ok(format!("node {id} {outcome}, whole again after {} ms", start.elapsed().as_millis()))
     }
 
-    /// Starts what is down, and waits until all nodes have caught up and serve.
+    /// Clears the failpoints, restarts stopped nodes, and waits until all nodes have caught up and are serving.
     pub(crate) async fn heal(&mut self, nodes: &[u64], down: &[u64]) -> Result<()> {
         for id in nodes.iter().chain(down) {
             let failpoints = self.failpoints(*id);
             self.run.cluster.node_mut(*id).clear_startup_failpoints();
-            // One that has ended, or is about to, does not answer.
+            // A node that has exited, or is about to, does not respond.
             if self.run.cluster.node(*id).is_responsive() {
                 self.run.cluster.wait_for_exit_or(&[*id], || async { failpoints.clear().await.ok() }).await?;
             }
@@ -180,7 +180,7 @@ impl Harness {
         self.run.wait_for_progress().await
     }
 
-    /// A process may only end as it should.
+    /// Checks that the node exited in the way that `effect` requires.
     fn check_exit(&self, id: u64, status: ExitStatus, effect: FailpointEffect) -> Result<String> {
         let log_text = self.run.cluster.node(id).log_text();
         if effect == FailpointEffect::Abort {
@@ -229,12 +229,12 @@ fn log_tail(text: &str) -> String {
     lines[lines.len().saturating_sub(30)..].join("\n")
 }
 
-/// One line of what was done at a failpoint, and what came of it.
+/// Prints one line with the failpoint, the injected fault and the outcome.
 pub(crate) fn report_failpoint(point: &str, effect: FailpointEffect, outcome: &str) {
     report_outcome(&format!("failpoint {point} | {}", effect.action()), outcome);
 }
 
-/// One line of what was done and seen.
+/// Prints one line with an action and its outcome.
 #[expect(clippy::print_stderr, reason = "the table of failpoints is what these tests are for")]
 pub(crate) fn report_outcome(description: &str, outcome: &str) {
     eprintln!("{description} | {outcome}");

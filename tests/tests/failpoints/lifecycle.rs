@@ -1,4 +1,4 @@
-//! What a node comes by when it starts with what it has, and when it is told to stop.
+//! Failpoints hit while a node starts from existing data, and while it shuts down.
 
 use std::fs;
 
@@ -9,16 +9,16 @@ use leasehold_testkit::corruption::list_files;
 
 use super::harness::{FailpointEffect, Harness, choose_effects, frequent_snapshot_options, report_failpoint};
 
-/// What it has.
+/// The state of the data directory at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DataDirState {
-    /// What a kill left.
+    /// Unmodified since the process was killed.
     Intact,
-    /// A snapshot, and no checkpoint.
+    /// There is a snapshot but no checkpoint.
     NoCheckpoint,
-    /// Garbage instead of the checkpoint.
+    /// The checkpoint is overwritten with garbage.
     CorruptCheckpoint,
-    /// A snapshot that was not finished.
+    /// A partially written snapshot is left over.
     PartialSnapshot,
 }
 
@@ -41,13 +41,12 @@ pub(crate) const CASES: &[(&str, DataDirState)] = &[
     ("snapshot::left_over::before", DataDirState::PartialSnapshot),
 ];
 
-/// When a snapshot is ahead of the log.
+/// Failpoints hit during recovery when the snapshot is ahead of the log.
 pub(crate) const SNAPSHOT_AHEAD_CASES: [&str; 2] = ["recovery::purge::before", "recovery::purge::after"];
-/// When it is told to stop.
 pub(crate) const SHUTDOWN_CASES: [&str; 3] = ["stop::checkpoint::before", "stop::log::before", "stop::log::after"];
 
 impl Lane {
-    /// Ends a node so that it finds this.
+    /// Kills a node and leaves its data directory in `state`.
     async fn kill_leaving_state(&mut self, victim: u64, state: DataDirState) -> Result<()> {
         let data = self.run.cluster.node(victim).data_dir().to_owned();
         let snapshots = data.join("snapshots");
@@ -73,15 +72,15 @@ impl Lane {
         Ok(())
     }
 
-    /// Ends a follower that has applied, and put into a snapshot, what its log has not.
+    /// Kills a follower whose snapshot contains entries that were never written to its log.
     async fn kill_with_snapshot_ahead_of_log(&mut self) -> Result<u64> {
         let victim = self.random_follower().await?;
         let failpoints = self.failpoints(victim);
-        // A disk that takes the log's writes and never gets to them.
+        // Simulate a disk that accepts log writes but never persists them.
         failpoints.set("log::flush::before", "skip").await?;
         let snapshots = || async { failpoints.hits("snapshot::build::after").await.ok() };
         let before = eventually(CLUSTER_TIMEOUT, "it answers", snapshots).await?;
-        // One may have been under way.
+        // Wait for two snapshots, because one may have already been in progress.
         let enough = || async { snapshots().await.filter(|now| *now >= before + 2) };
         eventually(CLUSTER_TIMEOUT, "a snapshot is written that the log does not reach", enough).await?;
         self.run.cluster.node_mut(victim).kill()?;
@@ -134,7 +133,7 @@ async fn survives_faults_during_startup_and_shutdown() -> Result<()> {
     harness.run.finish(&[C1, C2, C6, C7, C11]).await
 }
 
-/// A disk that takes a write and never answers keeps the node from stopping in order; it ends all the same.
+/// A write that hangs prevents a graceful shutdown, but the process must still exit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_hung_disk_exits_on_sigterm() -> Result<()> {
     let mut harness =

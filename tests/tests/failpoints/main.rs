@@ -1,9 +1,9 @@
-//! Something goes wrong at every failpoint of a node, under clients at work: its process ends there, as by kill -9, or
-//! the step fails there. The node is started again, the cluster heals, and every invariant holds on what the clients
-//! saw and on the logs. A failpoint that is never come by fails its test, and so does one that no test is about.
+//! Injects a fault at every failpoint of a node under load: the process is killed there, as if by `kill -9`, or the
+//! step fails. The node is then restarted, the cluster must recover, and every invariant must hold on the client
+//! history and the logs. The tests fail if a failpoint is never hit or has no test case.
 //!
-//! `LEASEHOLD_SWEEP=full` lets each process end on the leader and on a follower, and each error be EIO and ENOSPC;
-//! otherwise the seed chooses. With `short` each failpoint does one thing: the process ends, or the step fails.
+//! `LEASEHOLD_SWEEP=full` tests each failpoint on both the leader and a follower, and with both EIO and ENOSPC. By
+//! default, the seed chooses. `LEASEHOLD_SWEEP=short` tests only one effect per failpoint: either a crash or an error.
 
 mod bootstrap;
 mod compaction;
@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use leasehold_failpoints::POINTS;
 
-/// Each case fails when its failpoint is not hit; so all are hit if all have a case.
+/// A case fails if its failpoint is not hit, so having a case for every failpoint ensures that all of them are hit.
 #[test]
 fn every_failpoint_has_a_case() {
     let mut covered = BTreeSet::new();

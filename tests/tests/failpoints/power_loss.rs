@@ -1,4 +1,4 @@
-//! Nodes that lose what they had not synced, and disks that are full. Without root and loop devices: SKIPPED.
+//! Tests power loss, which discards unsynced writes, and full disks. Skipped without root privileges and loop devices.
 
 use anyhow::{Result, ensure};
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
@@ -9,7 +9,7 @@ use rand::Rng;
 
 use super::harness::{EXIT_INTERNAL, Harness, frequent_snapshot_options, report_outcome};
 
-/// Everything that a node syncs.
+/// The failpoints before every sync that a node performs.
 const SYNC_FAILPOINTS: [&str; 6] = [
     "log::sync::before",
     "mark::sync::before",
@@ -18,7 +18,7 @@ const SYNC_FAILPOINTS: [&str; 6] = [
     "snapshot::sync::before",
     "checkpoint::flush::before",
 ];
-/// Power cuts of one run.
+/// Number of power cuts per test.
 const ROUNDS: usize = 3;
 
 fn options_with_disks() -> ClusterOptions {
@@ -67,7 +67,7 @@ async fn power_cut_on_all_nodes_loses_no_data() -> Result<()> {
     harness.run.finish(&[C1, C2, C3, C4, C6, C7, C11]).await
 }
 
-/// The same with disks that lie about fsync: what the method is for is seen.
+/// Negative control: with fsync disabled, the power cut test must detect data loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
     let name = "power_cut_data_loss_is_detected_when_fsync_is_skipped";
@@ -87,7 +87,7 @@ async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
             ensure!(!report.is_clean(), "acknowledged grants were never synced, and nobody misses them:\n{report}");
             ensure!(reports_data_loss(&report), "what was found is not that something acknowledged is gone:\n{report}");
         }
-        // What is left of a node's files may contradict itself: then it does not start, or stops.
+        // A node's remaining files may be inconsistent, in which case it fails to start or exits.
         Err(error) => {
             let message =
                 harness.run.cluster.ids().into_iter().find_map(|id| fatal_error(harness.run.cluster.node_mut(id)));
@@ -103,7 +103,7 @@ async fn cut_all_power_and_check(harness: &mut Harness) -> Result<Report> {
     harness.run.checker_report().await
 }
 
-/// Why a node ended by itself, if it did and says so.
+/// Returns the node's final error message if it exited with a fatal error.
 fn fatal_error(node: &mut Node) -> Option<String> {
     node.exit_status().filter(|status| status.code() == Some(EXIT_INTERNAL))?;
     node.log_text().lines().last().filter(|line| line.starts_with("leasehold: ")).map(ToOwned::to_owned)

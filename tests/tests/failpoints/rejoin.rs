@@ -1,14 +1,14 @@
-//! What nodes come by while one that lost its data joins again.
+//! Failpoints hit while a node that lost its data rejoins the cluster.
 
 use anyhow::{Context, Result};
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
 
 use super::harness::{FailpointEffect, Harness, frequent_snapshot_options, report_failpoint};
 
-/// Entries that are kept behind a snapshot: fewer than a node that lost its data needs.
+/// Number of log entries retained before a snapshot. Small enough that a wiped node needs a snapshot.
 const KEEP_ENTRIES: u64 = 50;
 
-/// On the node that joins.
+/// Failpoints on the joining node.
 pub(crate) const JOINER_CASES: [&str; 6] = [
     "identity::rename::before",
     "identity::rename::after",
@@ -17,11 +17,11 @@ pub(crate) const JOINER_CASES: [&str; 6] = [
     "apply::entry::before",
     "membership::joint::after",
 ];
-/// On the leader. At the last one it is between the two steps of the exchange.
+/// Failpoints on the leader. The last one is between the two steps of the joint membership change.
 pub(crate) const LEADER_CASES: [&str; 2] = ["membership::learner::after", "membership::joint::after"];
 
 impl Harness {
-    /// Takes the data of a follower while a process ends at this failpoint, its own or the leader's.
+    /// Wipes a follower and lets it rejoin, while either that node or the leader crashes at `point`.
     async fn wipe_follower_and_rejoin(&mut self, point: &str, on_leader: bool) -> Result<()> {
         let victim = self.random_follower().await?;
         let leader = self.run.cluster.wait_for_leader().await?;

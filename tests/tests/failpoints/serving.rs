@@ -1,19 +1,19 @@
-//! What nodes come by while they serve.
+//! Failpoints hit while nodes serve requests.
 
 use anyhow::Result;
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C9, C11, C12};
 
 use super::harness::{Harness, choose_effects, frequent_snapshot_options, is_full_sweep, report_failpoint};
 
-/// Where a failpoint is come by.
+/// The nodes on which a failpoint is armed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TargetNodes {
     Leader,
     Follower,
     Any,
-    /// Wherever clients are connected.
+    /// All nodes, for failpoints that are hit wherever clients are connected.
     AllNodes,
-    /// Wherever clients are connected that is not the leader.
+    /// All followers, for failpoints that are hit when clients are connected to a follower.
     AllFollowers,
 }
 
@@ -64,7 +64,7 @@ pub(crate) const CASES: &[(&str, TargetNodes)] = &[
     ("snapshot::build::after", TargetNodes::Any),
 ];
 
-/// One lane takes every second case.
+/// Runs every second case, starting at `first`, on one cluster.
 async fn sweep(test: &str, first: usize) -> Result<()> {
     let mut harness = Harness::start(test, frequent_snapshot_options(10_000_000)).await?;
     for (point, target) in CASES.iter().skip(first).step_by(2) {

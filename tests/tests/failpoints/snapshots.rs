@@ -1,4 +1,4 @@
-//! What nodes come by when one is so far behind that it needs a snapshot.
+//! Failpoints hit when a follower lags far enough to need a snapshot.
 
 use anyhow::Result;
 use leasehold_testkit::checker::Invariant::{C1, C2, C11};
@@ -6,10 +6,10 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 
 use super::harness::{Harness, choose_effects, frequent_snapshot_options, report_failpoint};
 
-/// Entries that are kept behind a snapshot.
+/// Number of log entries retained before a snapshot.
 const KEEP_ENTRIES: u64 = 5;
-/// Behind by so many, a node misses what the next purge removes: more than lie between two snapshots, and are kept
-/// behind one.
+/// A node that lags by this many entries needs entries that the next purge removes. The value exceeds the snapshot
+/// interval plus the retained entries.
 const LAG_ENTRIES: u64 = 80;
 
 pub(crate) const RECEIVE_CASES: [&str; 16] = [
@@ -39,7 +39,7 @@ pub(crate) const SEND_CASES: [&str; 4] = [
 pub(crate) const PURGE_CASES: [&str; 2] = ["log::purge::before", "log::purge::after"];
 
 impl Lane {
-    /// Kills a follower and waits until the others have purged what it misses.
+    /// Kills a follower and waits until the leader has purged entries that the follower is missing.
     async fn kill_follower_and_wait_for_purge(&mut self) -> Result<u64> {
         let victim = self.random_follower().await?;
         self.run.cluster.node_mut(victim).kill()?;

@@ -1,4 +1,4 @@
-//! What a node comes by whose log ends in entries that never came to count.
+//! Failpoints hit while a node truncates uncommitted entries from its log.
 
 use anyhow::Result;
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
@@ -18,7 +18,7 @@ async fn survives_faults_during_log_truncation() -> Result<()> {
             let fault = harness.run.begin_fault(point, Some(leader));
             let failpoints = harness.failpoints(leader);
             failpoints.set(point, effect.action()).await?;
-            // The leader goes on writing, and nobody hears of it.
+            // The leader keeps appending entries but cannot replicate them.
             failpoints.set("peer_append::send::before", "pause").await?;
             let appended = || async { failpoints.hits("log::append::after").await.ok() };
             let before = eventually(CLUSTER_TIMEOUT, "the leader answers", appended).await?;
@@ -36,7 +36,7 @@ async fn survives_faults_during_log_truncation() -> Result<()> {
                 Some(())
             };
             eventually(CLUSTER_TIMEOUT, "the others elect another leader", elected).await?;
-            // The new leader's first message may have ended it already.
+            // The new leader's first message may have already triggered the failpoint and killed the node.
             let _may_be_gone = failpoints.set("peer_append::send::before", "off").await;
             let outcome = harness.wait_for_failpoint_and_heal(&[leader], point, effect, &[]).await?;
             harness.run.end_fault(fault);

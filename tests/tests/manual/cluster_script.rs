@@ -1,4 +1,4 @@
-//! `deploy/local/cluster.sh`, as people use it.
+//! Tests `deploy/local/cluster.sh` through its command line.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 struct ClusterScript {
     dir: TempDir,
     port: u16,
-    /// The file of the secret, which is not there at first.
+    /// Path of the secret file, which does not exist initially.
     secret: Option<PathBuf>,
 }
 
@@ -37,7 +37,7 @@ impl ClusterScript {
 
 impl Drop for ClusterScript {
     fn drop(&mut self) {
-        // Nothing may be left running, whatever failed.
+        // Stop all nodes, even if the test failed.
         let _ = self.run(&["down"]);
     }
 }
@@ -75,7 +75,7 @@ fn cluster_script_subcommands_control_local_cluster() -> Result<()> {
 fn cluster_script_creates_secret_and_enables_tls() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let secret = Some(dir.path().join("secret"));
-    let script = ClusterScript { dir: dir, port: free_port()?, secret };
+    let script = ClusterScript { dir, port: free_port()?, secret };
     script.run_ok(&["up", "1"])?;
     let status = script.run(&["status"])?;
     let text = String::from_utf8(status.stderr).context("status is text")?;

@@ -1,4 +1,5 @@
-//! What `deploy` has for systemd, Kubernetes and Prometheus is accepted by their tools, and does what it says.
+//! Validates the systemd, Kubernetes and Prometheus files in `deploy` with their own tools, and checks that they work
+//! as described.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -12,7 +13,8 @@ fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// What a tool says. None if it is not there: `without` says what is not tested then.
+/// Runs a tool and returns whether it succeeded, along with its output. If the tool is not installed, reports
+/// `skip_reason` and returns `None`.
 fn run_if_installed(tool: &mut Command, skip_reason: &str) -> Result<Option<(bool, String)>> {
     match tool.output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -52,7 +54,7 @@ fn systemd_unit_is_valid() -> Result<()> {
         fs::write(&path, text)?;
         run_if_installed(Command::new("systemd-analyze").arg("verify").arg(&path), "the unit is not checked")
     };
-    // The program must exist, and its own path may need quoting.
+    // The unit's executable must exist. Use a symlink, because the real path may need quoting.
     let program = dir.path().join("leasehold");
     std::os::unix::fs::symlink(leasehold_binary()?, &program)?;
     let unit = unit.replace("/usr/local/bin/leasehold", &program.to_string_lossy());
@@ -94,7 +96,7 @@ fn helm_chart_is_valid_and_renders_committed_manifest() -> Result<()> {
     Ok(())
 }
 
-/// Kubernetes and Docker look for an image with this tag.
+/// Kubernetes and Docker look up the image by this tag.
 #[test]
 fn image_tags_match_crate_version() -> Result<()> {
     let image = concat!("leasehold:", env!("CARGO_PKG_VERSION"));
@@ -110,7 +112,7 @@ fn image_tags_match_crate_version() -> Result<()> {
     Ok(())
 }
 
-/// Three builds of one image at the same time take three times the memory, and can fail.
+/// Three concurrent builds of the same image need three times the memory and can fail.
 #[test]
 fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
     let text = fs::read_to_string(repo_root().join("deploy/container/compose.yaml"))?;
@@ -120,7 +122,7 @@ fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: a cluster is formed, and each of its nodes is replaced twice.
+/// Takes longer than 5 s: it bootstraps a cluster and replaces each node twice.
 #[test]
 fn pods_start_in_parallel_and_survive_rolling_replacement() -> Result<()> {
     let pods = repo_root().join("tests/scripts/pods");

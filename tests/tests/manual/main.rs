@@ -1,4 +1,4 @@
-//! The commands and programs of the manual and of `deploy`, run unchanged.
+//! Runs the commands and programs in the manual and in `deploy` verbatim.
 
 mod cluster_script;
 mod deploy;

@@ -1,4 +1,4 @@
-//! The commands and programs of the README, run as they stand.
+//! Runs the commands and programs in the README verbatim.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The block after the line that begins so.
+/// Returns the code block that follows the line starting with `prefix`.
 fn block_after(prefix: &str) -> Result<String> {
     let readme = std::fs::read_to_string(repo_root().join("README.md"))?;
     let found = code_blocks(&readme).into_iter().find(|block| block.preceding_line.starts_with(prefix));
     Ok(found.with_context(|| format!("the README has no block after {prefix:?}"))?.text)
 }
 
-/// The number that looks like a fencing token.
+/// Returns the first number in `text` that looks like a fencing token.
 fn find_token(text: &str) -> Result<String> {
     let digits = |word: &&str| word.len() > 10 && word.bytes().all(|byte| byte.is_ascii_digit());
     Ok(text.split_whitespace().find(digits).with_context(|| format!("no token in {text}"))?.to_owned())

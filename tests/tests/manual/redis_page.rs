@@ -10,16 +10,16 @@ use leasehold_testkit::clients::tools;
 use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_tests::transcript::IdMap;
 
-/// The ports of the page, with the words by which `dev` tells its own.
+/// The ports used in the documentation, with the labels under which `leasehold dev` prints its own.
 const PAGE_PORTS: [(&str, &str); 3] = [("7400", "gRPC"), ("7402", "HTTP"), ("7403", "Redis")];
 
-/// The nodes of the page. There is only one.
+/// The hosts used in the documentation. All of them map to the single dev node.
 const PAGE_HOSTS: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
 
-/// A node that does not outlive the test.
+/// A `leasehold dev` process that is killed on drop.
 struct RedisDevNode {
     child: Child,
-    /// Ports of the page, and those of this node in their place.
+    /// Maps each documented port to this node's port.
     ports: Vec<(&'static str, String)>,
 }
 
@@ -46,7 +46,7 @@ impl RedisDevNode {
         Ok(dev)
     }
 
-    /// What these lines print, both to standard output and error.
+    /// Runs a code block and returns its output. For shell blocks, this includes stderr.
     fn run(&self, language: &str, lines: &str) -> Result<String> {
         let lines = PAGE_HOSTS.iter().fold(lines.to_owned(), |lines, node| lines.replace(node, "127.0.0.1"));
         let lines = self.ports.iter().fold(lines, |lines, (page, port)| lines.replace(page, port));
@@ -56,7 +56,7 @@ impl RedisDevNode {
             _ => Command::new("sh"),
         };
         command.arg(if language == "js" { "-e" } else { "-c" });
-        // One stream, in the order of time.
+        // Merge stderr into stdout to preserve their order.
         command.arg(if language == "sh" { format!("exec 2>&1\n{lines}") } else { lines.clone() });
         let dir = leasehold_binary()?.parent().context("a folder")?;
         command.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH")?));
@@ -70,13 +70,13 @@ impl RedisDevNode {
 
 impl Drop for RedisDevNode {
     fn drop(&mut self) {
-        // One that has ended cannot be killed, and need not.
+        // The process may have already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The fenced blocks of a page: their language, and their lines.
+/// Returns the language and contents of each fenced block in a page.
 fn parse_code_blocks(page: &str) -> Vec<(String, String)> {
     let mut blocks = Vec::new();
     let mut lines = page.lines();
@@ -89,7 +89,7 @@ fn parse_code_blocks(page: &str) -> Vec<(String, String)> {
     blocks
 }
 
-/// Ports of clients are whatever is free.
+/// Replaces loopback ports with a placeholder, because client ports are ephemeral.
 fn mask_client_ports(text: &str) -> String {
     let mut parts = text.split("127.0.0.1:");
     let first = parts.next().unwrap_or_default().to_owned();

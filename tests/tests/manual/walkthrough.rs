@@ -1,7 +1,7 @@
 //! Runs docs/tutorial.md and tests/transcripts/walkthrough.md against three real nodes, and compares the output.
 //!
-//! `LEASEHOLD_WALKTHROUGH=write cargo test --workspace --test manual walkthrough` puts what is printed into the page;
-//! read the difference before you keep it.
+//! `LEASEHOLD_WALKTHROUGH=write cargo test --workspace --test manual walkthrough` writes the actual output into the
+//! pages. Review the diff before committing it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -17,26 +17,26 @@ use leasehold_tests::acquire_cluster_permit;
 use leasehold_tests::transcript::{Block, IdMap, Terminal, parse_blocks};
 use tempfile::TempDir;
 
-/// How long a look may be repeated.
+/// Time allowed for retrying an `sh again` block.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// The same where the page is being written, which need not be right yet.
+/// A shorter retry timeout for updating a page, whose expected output may still be wrong.
 const RETRY_TIMEOUT_WHEN_UPDATING: Duration = Duration::from_secs(3);
-/// How long commands may say nothing.
+/// Maximum time to wait for the next line of output.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(45);
-/// The first port of the page, and of all in it.
+/// The base port in the documentation. All other ports are offsets from it.
 const PAGE_PORT: u16 = 7400;
 
 fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// A shell that the page's commands are typed into.
+/// A shell that runs the commands of a page.
 struct Shell {
     process: Child,
     input: ChildStdin,
     output: Receiver<String>,
     dir: TempDir,
-    /// Blocks that were given to it, and those whose end was read.
+    /// Number of blocks sent to the shell. `blocks_finished` counts those whose output has been read.
     blocks_started: usize,
     blocks_finished: usize,
 }
@@ -60,7 +60,7 @@ impl Shell {
         let source = BufReader::new(process.stdout.take().context("a pipe")?);
         let (lines, output) = channel();
         std::thread::spawn(move || {
-            // Until nobody writes or reads any more.
+            // Forward lines until the shell exits or the receiver is dropped.
             for line in source.lines().map_while(Result::ok) {
                 if lines.send(line).is_err() {
                     break;
@@ -71,17 +71,17 @@ impl Shell {
         Ok(Self { process, input, output, dir: tempfile::tempdir()?, blocks_started: 0, blocks_finished: 0 })
     }
 
-    /// Starts the commands of a block.
+    /// Starts the commands of a block without waiting for them.
     fn start_block(&mut self, commands: &str) -> Result<()> {
         self.blocks_started += 1;
         let file = self.dir.path().join(format!("block-{}", self.blocks_started));
         std::fs::write(&file, commands)?;
-        // Their own input is empty: the shell's is what is typed next.
+        // Redirect stdin so that the commands cannot consume the shell's own input.
         writeln!(self.input, ". {} </dev/null\necho; echo end-of-block-{}", file.display(), self.blocks_started)?;
         Ok(())
     }
 
-    /// What the next block has printed, when it has ended.
+    /// Waits for the next block to finish and returns its output.
     fn finish_block(&mut self) -> Result<String> {
         self.blocks_finished += 1;
         ensure!(self.blocks_finished <= self.blocks_started, "the page shows output of commands that it has not shown");
@@ -91,7 +91,7 @@ impl Shell {
             let line = self.output.recv_timeout(OUTPUT_TIMEOUT);
             let line = line.map_err(|_| anyhow!("nothing more came for {OUTPUT_TIMEOUT:?} after:\n{printed}"))?;
             if line == end {
-                // The empty line is ours.
+                // Remove the newline that `start_block` prints before the end marker.
                 ensure!(printed.pop().is_some(), "an empty line comes before the end");
                 return Ok(printed);
             }
@@ -108,7 +108,7 @@ impl Shell {
 
 impl Drop for Shell {
     fn drop(&mut self) {
-        // With all that it has started; it has ended already, or ends now.
+        // Kill the shell's whole process group. It may have already exited.
         let kill = format!("kill -s KILL -- -{}", self.process.id());
         let _ = Command::new("sh").args(["-c", &kill]).stderr(Stdio::null()).status();
         let _ = self.process.wait();
@@ -120,13 +120,13 @@ struct PageRunner {
     first_terminal: Shell,
     second_terminal: Shell,
     ids: IdMap,
-    /// Instead of comparing: what the page should show, by its lines.
+    /// In update mode, the new contents of each output block, by line range. `None` when comparing.
     updates: Option<Vec<((usize, usize), String)>>,
 }
 
 impl PageRunner {
     fn translate_ports(&self, text: &str, from: u16, to: u16) -> String {
-        // For clients, and for the other nodes.
+        // The client and peer ports of the three nodes.
         [0, 10, 20, 1, 11, 21].into_iter().fold(text.to_owned(), |text, port| {
             text.replace(&format!("127.0.0.1:{}", from + port), &format!("127.0.0.1:{}", to + port))
         })
@@ -136,7 +136,7 @@ impl PageRunner {
         self.translate_ports(&self.ids.to_run_ids(commands), PAGE_PORT, self.port)
     }
 
-    /// Compares what was printed with what the page shows, or notes it down.
+    /// Compares the actual output with the page, or records it in update mode.
     fn compare_or_record(&mut self, expected: &str, printed: &str, at: Option<(usize, usize)>) -> Result<()> {
         let printed = self.translate_ports(printed, self.port, PAGE_PORT);
         if let Some(updates) = &mut self.updates {
@@ -227,7 +227,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
             break;
         }
     }
-    // Whatever has failed, no node may be left.
+    // Stop all nodes, even if a block failed.
     let script = repo_root().join("deploy/local/cluster.sh");
     let down = Command::new("bash").arg(script).arg("down").env("LEASEHOLD_LOCAL_DIR", &data).output();
     result?;
@@ -239,7 +239,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
     Ok(())
 }
 
-/// The page with these lines between those of the fences.
+/// Returns `page` with the contents of its output blocks replaced by `updates`.
 fn rewrite_page(page: &str, updates: &[((usize, usize), String)]) -> String {
     let mut text = String::new();
     let mut inside = None;

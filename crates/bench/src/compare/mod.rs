@@ -1,7 +1,7 @@
-//! `leasehold bench compare`: the same work on Leasehold and on other systems.
+//! `leasehold bench compare`: runs the same workload on Leasehold and on other systems.
 //!
-//! It starts a cluster of each system and measures one after another, in several rounds. A ratio compares two
-//! throughputs of the same round.
+//! Starts a cluster of each system and measures the systems in turn, over several rounds. Each ratio compares two
+//! throughputs from the same round.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,12 +22,11 @@ use crate::options::{self, CLIENTS_MAX, CONNECTIONS_MAX, parse_seconds, parse_wa
 mod ratios;
 mod report;
 
-/// Length of the trial of one number of connections.
+/// Duration of one trial of a connection count.
 const TRIAL_DURATION: Duration = Duration::from_secs(1);
 const TRIAL_WARM_UP: Duration = Duration::from_millis(500);
-/// Trials of each number of connections. They lie apart in time, because the speed of a machine changes.
+/// Number of trials per connection count. The trials are spread over time because machine speed fluctuates.
 const TRIAL_PASSES: u32 = 2;
-/// Most rounds of one run.
 const ROUNDS_MAX: usize = 1_000;
 
 /// A system that Leasehold is compared with.
@@ -98,7 +97,7 @@ pub struct CompareArgs {
     output: OutputArgs,
 }
 
-/// A running system.
+/// A running system under test.
 enum System {
     Leasehold(leasehold::Leasehold),
     Etcd(etcd::Etcd),
@@ -110,7 +109,7 @@ enum System {
 }
 
 impl System {
-    /// `nodes` are the addresses of Leasehold, which is running already.
+    /// Starts `peer`. `nodes` holds the addresses of the Leasehold cluster, which is already running.
     async fn start(peer: Peer, dir: &Path, nodes: &[Addresses]) -> Result<Self, Failure> {
         let api = |protocol| Self::LeaseholdApi(LeaseholdApi { protocol, nodes: nodes.to_vec() });
         Ok(match peer {
@@ -158,17 +157,17 @@ impl System {
             Self::Redis(redis) => redis.processes.kill_all().await,
             Self::Zookeeper(zookeeper) => zookeeper.processes.kill_all().await,
             Self::NoopGrpc(grpc) => grpc.processes.kill_all().await,
-            // These use the nodes of Leasehold, or none.
+            // These have no processes of their own.
             Self::LeaseholdApi(_) | Self::Disk(_) => {}
         }
     }
 }
 
-/// A system with its results.
+/// A system and its measurements.
 struct MeasuredSystem {
     system: System,
     description: SystemDescription,
-    /// Throughput by number of connections, the mean of the trials.
+    /// Mean trial throughput for each connection count.
     trials: Vec<(usize, f64)>,
     connections: usize,
     rounds: Vec<Stats>,
@@ -183,7 +182,7 @@ impl MeasuredSystem {
 }
 
 impl Peer {
-    /// Whether it is another door of Leasehold.
+    /// Returns whether this peer is another API of the same Leasehold cluster.
     fn is_leasehold_api(self) -> bool {
         matches!(self, Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor)
     }
@@ -261,7 +260,7 @@ pub(super) async fn run(args: CompareArgs) -> Result<Exit, Failure> {
     result
 }
 
-/// Finds the best number of connections of each system, then runs the rounds.
+/// Finds the best connection count for each system, then runs the rounds.
 async fn compare(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &StopFlag) -> Result<(), Failure> {
     let job = |connections: usize, warm_up: Duration, duration: Duration| Job {
         workload: args.workload,

@@ -1,10 +1,10 @@
-//! Ratios of throughputs that were measured in the same round, and their spread.
+//! Per-round throughput ratios and their spread.
 
 use serde::Serialize;
 
 use crate::load::report::round_to_thousandths;
 
-/// Median and range of some numbers.
+/// Median and range of a set of samples.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Spread {
     pub(super) median: f64,
@@ -13,7 +13,7 @@ pub(super) struct Spread {
 }
 
 impl Spread {
-    /// None without numbers. With an even count the median is the mean of the middle two.
+    /// Returns `None` if there are no samples. For an even count, the median is the mean of the middle two.
     pub(super) fn from_samples(numbers: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut numbers: Vec<f64> = numbers.into_iter().collect();
         numbers.sort_by(f64::total_cmp);
@@ -27,7 +27,7 @@ impl Spread {
     }
 }
 
-/// Our throughput divided by theirs, for each round. A round in which the other system did nothing has no ratio.
+/// Returns the spread of `ours / theirs` across rounds. Skips rounds in which the other system completed no operations.
 pub(super) fn per_round_ratios(ours: &[f64], theirs: &[f64]) -> Option<Spread> {
     Spread::from_samples(
         ours.iter().zip(theirs).filter(|(_, theirs)| **theirs > 0.0).map(|(ours, theirs)| ours / theirs),
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn ratios_are_computed_per_round_not_from_medians() {
-        // A slow round is slow for both systems, and keeps the ratio.
+        // A slow round affects both systems, so its ratio is unchanged.
         let spread = per_round_ratios(&[100.0, 10.0, 90.0], &[50.0, 5.0, 30.0]).unwrap();
         assert_eq!(spread, Spread { median: 2.0, min: 2.0, max: 3.0 });
     }

@@ -1,4 +1,4 @@
-//! Reports a comparison.
+//! Prints the results of a comparison.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::load::plot::{Plot, Series};
 use crate::load::report::{LatencyJson, latencies_json, percentile_series, round_to_thousandths};
 use crate::load::stats::{LatencyKind, Stats};
 
-/// What `-o json` prints.
+/// The output of `-o json`.
 #[derive(Debug, Serialize)]
 struct CompareJson<'a> {
     workload: &'a str,
@@ -35,7 +35,7 @@ struct SystemJson<'a> {
     trials: Vec<TrialJson>,
     throughput_per_s: Option<Spread>,
     rounds_per_s: Vec<f64>,
-    /// For all rounds together.
+    /// Latencies aggregated over all rounds.
     latency_ms: BTreeMap<&'a str, LatencyJson>,
     error_count: u64,
     errors: BTreeMap<String, u64>,
@@ -47,12 +47,11 @@ struct TrialJson {
     throughput_per_s: f64,
 }
 
-/// The throughput of each round.
 fn round_throughputs(system: &MeasuredSystem) -> Vec<f64> {
     system.rounds.iter().map(|stats| round_to_thousandths(stats.throughput())).collect()
 }
 
-/// All rounds of a system together.
+/// Merges the stats of all rounds of a system.
 fn merged_stats(system: &MeasuredSystem) -> Stats {
     let mut totals = Stats::default();
     system.rounds.iter().for_each(|stats| totals.merge(stats));
@@ -80,7 +79,7 @@ impl<'a> SystemJson<'a> {
     }
 }
 
-/// Prints the report and draws its picture.
+/// Prints the report and writes the plot, if one was requested.
 pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(), Failure> {
     let Some((leasehold, peers)) = measured.split_first() else {
         return Err(Failure::internal("there is nothing to compare"));

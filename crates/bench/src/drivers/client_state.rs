@@ -1,4 +1,4 @@
-//! A caller of another system. It works in the same closed loop as Leasehold's callers.
+//! Client state for the other systems. These clients run the same closed loop as the Leasehold clients.
 
 use std::sync::Arc;
 
@@ -10,12 +10,11 @@ use super::{CompareWorkload, Job};
 use crate::load::stats::{LatencyKind, Stats};
 use crate::load::worker::ContendedLock;
 
-/// What all seats of a job share.
+/// State shared by all clients of a job.
 #[derive(Debug)]
 pub(crate) struct JobState {
     workload: CompareWorkload,
     prefix: String,
-    /// Locks that the callers share.
     pub(crate) shared_locks: Vec<ContendedLock>,
     origin: Moment,
 }
@@ -28,7 +27,7 @@ impl JobState {
         Arc::new(Self { workload: job.workload, prefix, shared_locks, origin })
     }
 
-    /// The callers, spread over the connections.
+    /// Creates the clients and distributes them across the connections.
     pub(crate) fn client_states(self: &Arc<Self>, job: &Job) -> Vec<Vec<ClientState>> {
         let mut connections: Vec<Vec<ClientState>> = (0..job.connections).map(|_| Vec::new()).collect();
         for index in 0..job.clients {
@@ -49,7 +48,7 @@ pub(crate) enum Reply {
     Acquired,
     AlreadyHeld,
     Released,
-    /// The lock was not held.
+    /// The lock to be released was not held.
     NotHeld,
 }
 
@@ -57,7 +56,7 @@ pub(crate) struct ClientState {
     job_state: Arc<JobState>,
     pub(crate) lock_name: String,
     shared_lock_index: Option<usize>,
-    /// When the present request was first sent.
+    /// When the current request was first sent.
     sent_at: Moment,
 }
 
@@ -71,13 +70,13 @@ impl ClientState {
         Self { job_state: Arc::clone(job_state), lock_name, shared_lock_index, sent_at: job_state.origin }
     }
 
-    /// The first request. None if the time is over.
+    /// Returns the first request of a cycle, or `None` if the run is ending.
     pub(crate) fn first_request(&mut self, now: Moment, is_ending: bool) -> Option<Request> {
         self.sent_at = now;
         (!is_ending).then_some(Request::Take)
     }
 
-    /// The request after this reply. None if the caller is done.
+    /// Records `reply` and returns the next request, or `None` if the client is done.
     pub(crate) fn next_request(
         &mut self,
         reply: &Reply,
@@ -110,9 +109,9 @@ impl ClientState {
                 stats.record_completed(1, now);
                 self.first_request(now, is_ending)
             }
-            // This system has no queue. So the caller asks again at once, which is the fastest way to the lock.
+            // This system has no wait queue, so retrying immediately is the fastest way to get the lock.
             (Reply::AlreadyHeld, CompareWorkload::Contended) => (!is_ending).then_some(Request::Take),
-            // The caller holds the lock itself: an earlier request succeeded, and its reply was lost.
+            // This client already holds the lock: an earlier request succeeded, but its reply was lost.
             (Reply::AlreadyHeld, CompareWorkload::Uncontended) => {
                 stats.record_error("an uncontended lock was already held");
                 self.sent_at = now;

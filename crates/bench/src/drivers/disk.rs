@@ -1,5 +1,5 @@
-//! Measures what the disk allows: three files, each appended to and synced by a writer of its own. When one caller
-//! waits for a lock, the logs of three nodes do the same to this disk.
+//! Measures the upper bound imposed by the disk: three writers each append to and sync their own file. The logs of
+//! three nodes put the same load on the disk when they serve a single client.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -15,7 +15,7 @@ use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::{LatencyKind, Stats};
 
 const WRITERS: usize = 3;
-/// About the size of an acquire in the log.
+/// Approximate size of an acquire in the log.
 const APPEND_BYTES: usize = 140;
 
 pub(crate) struct DiskBaseline {
@@ -41,7 +41,7 @@ impl DiskBaseline {
         let mut writers = JoinSet::new();
         for index in 0..WRITERS {
             let (path, schedule) = (self.dir.join(format!("append-{index}")), schedule.clone());
-            // The three writers stand for one log, so only one of them counts.
+            // The three writers model one replicated log, so only one of them counts cycles.
             writers.spawn_blocking(move || append_and_sync(&path, &schedule, index == 0));
         }
         let mut stats = Stats::default();
@@ -53,7 +53,7 @@ impl DiskBaseline {
     }
 }
 
-/// Two appends are a cycle: one for an acquire, and one for its release.
+/// Appends and syncs until the schedule ends. A cycle is two appends: one for an acquire and one for its release.
 fn append_and_sync(path: &Path, schedule: &Schedule, counts_cycles: bool) -> io::Result<Stats> {
     let mut file = File::create(path)?;
     let mut stats = Stats::default();

@@ -1,4 +1,4 @@
-//! etcd: three nodes of Debian's package, with default timing.
+//! Driver for etcd: three nodes from the Debian package, with default timing settings.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Etcd {
         }
     }
 
-    /// The addresses of the nodes that `target` means.
+    /// Returns the addresses of the nodes selected by `target`.
     async fn target_addresses(&self, target: Target) -> Result<Vec<String>, Failure> {
         let leader_index =
             || async { find_leader_index(&self.addresses).await.ok_or_else(|| unavailable("etcd has no leader")) };
@@ -104,7 +104,8 @@ impl Etcd {
             let mut lease = client.clone().lease_grant(ttl_s).await.map_err(to_failure)?;
             leases.push(lease);
             for (index, state) in states.into_iter().enumerate() {
-                // In etcd's lock service a lock belongs to a lease. Two callers under one lease would hold it together.
+                // In etcd's lock service, a lock belongs to a lease. Two clients sharing a lease would both hold the
+                // lock.
                 if job.workload == CompareWorkload::Contended && index > 0 {
                     lease = client.clone().lease_grant(ttl_s).await.map_err(to_failure)?;
                     leases.push(lease);
@@ -123,7 +124,7 @@ impl Etcd {
     }
 }
 
-/// The place of the leader in `addresses`, if all nodes follow the same one.
+/// Returns the index of the leader in `addresses`, or `None` unless all nodes agree on the leader.
 async fn find_leader_index(addresses: &[String]) -> Option<usize> {
     let mut members = Vec::new();
     let mut leaders = Vec::new();
@@ -141,7 +142,7 @@ async fn find_leader_index(addresses: &[String]) -> Option<usize> {
 struct EtcdLockClient {
     client: EtcdClient,
     lease: i64,
-    /// The key that holds the lock, in etcd's lock service.
+    /// The ownership key returned by etcd's lock service.
     key: Vec<u8>,
     workload: CompareWorkload,
 }

@@ -1,4 +1,4 @@
-//! A client of etcd, with the few calls and fields that benchmarks and tests need.
+//! A minimal etcd client, with only the RPCs and fields that benchmarks and tests need.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,12 +9,13 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-/// How long the first call of a lazy connection may take to connect.
+/// Connect timeout for lazy connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The arguments of a node with default settings.
+/// Returns the command-line arguments for an etcd node with default settings.
 ///
-/// `client` and `peer` are its addresses, `HOST:PORT`. `cluster` lists `NAME=URL` of all nodes, for peers.
+/// `client` and `peer` are the node's addresses, as `HOST:PORT`. `cluster` lists the peer URLs of all nodes, as
+/// `NAME=URL`.
 #[must_use]
 pub fn server_args(name: &str, data_dir: &Path, client: &str, peer: &str, cluster: &str) -> Vec<String> {
     let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
@@ -83,19 +84,19 @@ struct LockRequest {
 pub struct LockResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// The lock is held by this key.
+    /// The key that represents ownership of the lock.
     #[prost(bytes = "vec", tag = "2")]
     pub key: Vec<u8>,
 }
 
-/// A key, for an unlock or a deletion.
+/// An unlock or delete request.
 #[derive(Clone, PartialEq, prost::Message)]
 struct KeyRequest {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
 }
 
-/// A comparison with `EQUAL` and `OP_CREATE`: the revision at which the key was created, which is 0 if there is no key.
+/// An `EQUAL` comparison on the `OP_CREATE` target: the key's create revision, which is 0 if the key does not exist.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Compare {
     #[prost(int32, tag = "1")]
@@ -187,18 +188,18 @@ pub struct StatusResponse {
     pub applied_index: u64,
 }
 
-/// A client of one node. Clones share the connection. Errors are texts for people.
+/// A client for one etcd node. Clones share the connection. Errors are human-readable messages.
 #[derive(Debug, Clone)]
 pub struct EtcdClient(Grpc<Channel>);
 
 impl EtcdClient {
-    /// Uses an open connection.
+    /// Creates a client on an existing channel.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
         Self(Grpc::new(channel))
     }
 
-    /// Connects with the first call.
+    /// Creates a client that connects on its first call.
     pub fn connect_lazy(address: &str) -> Result<Self, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
         Ok(Self::new(Dialer::tcp().connect_lazy(&endpoint.connect_timeout(CONNECT_TIMEOUT))))
@@ -219,14 +220,14 @@ impl EtcdClient {
         self.call("/etcdserverpb.Maintenance/Status", Empty {}).await
     }
 
-    /// The hash of all present keys and values.
+    /// Returns the hash of all current keys and values.
     pub async fn hash_kv(&mut self) -> Result<u32, String> {
         let response: HashKvResponse =
             self.call("/etcdserverpb.Maintenance/HashKV", HashKvRequest { revision: 0 }).await?;
         Ok(response.hash)
     }
 
-    /// Grants a lease of this many seconds.
+    /// Grants a lease with a TTL of `ttl_s` seconds and returns its id.
     pub async fn lease_grant(&mut self, ttl_s: i64) -> Result<i64, String> {
         let granted: LeaseGrantResponse =
             self.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl_s }).await?;
@@ -239,7 +240,7 @@ impl EtcdClient {
         Ok(granted.id)
     }
 
-    /// Renews a lease. Returns whether it is alive.
+    /// Renews a lease. Returns whether it is still alive.
     pub async fn lease_keep_alive(&mut self, id: i64) -> Result<bool, String> {
         self.0.ready().await.map_err(|error| error.to_string())?;
         let codec = ProstCodec::<LeaseIdRequest, LeaseKeepAliveResponse>::default();
@@ -251,13 +252,13 @@ impl EtcdClient {
         Ok(response.ttl_s > 0)
     }
 
-    /// Ends a lease and deletes all its keys.
+    /// Revokes a lease, which deletes all keys attached to it.
     pub async fn lease_revoke(&mut self, id: i64) -> Result<(), String> {
         let _response: Empty = self.call("/etcdserverpb.Lease/LeaseRevoke", LeaseIdRequest { id }).await?;
         Ok(())
     }
 
-    /// Creates the key if there is none. Returns whether it did.
+    /// Creates the key unless it exists. Returns whether it was created.
     pub async fn create_if_absent(&mut self, key: &str, lease: i64) -> Result<bool, String> {
         let key = key.as_bytes().to_vec();
         let operand = Some(CompareOperand::CreateRevision(0));
@@ -267,7 +268,7 @@ impl EtcdClient {
         Ok(response.succeeded)
     }
 
-    /// Writes these keys in one transaction. The default settings allow 128 of them.
+    /// Writes `keys` in one transaction. By default, etcd allows up to 128 operations per transaction.
     pub async fn put_all(&mut self, keys: &[String], lease: i64) -> Result<(), String> {
         let put = |key: &String| PutRequest { key: key.as_bytes().to_vec(), value: Vec::new(), lease };
         let success = keys.iter().map(|key| RequestOp { put: Some(put(key)) }).collect();
@@ -276,32 +277,32 @@ impl EtcdClient {
         Ok(())
     }
 
-    /// Lets a node at this address, `HOST:PORT`, join as a member.
+    /// Adds a member with the peer address `peer` (`HOST:PORT`).
     pub async fn member_add(&mut self, peer: &str) -> Result<(), String> {
         let request = MemberAddRequest { peer_urls: vec![format!("http://{peer}")] };
         let _response: Empty = self.call("/etcdserverpb.Cluster/MemberAdd", request).await?;
         Ok(())
     }
 
-    /// Removes a member by the id that it gives itself.
+    /// Removes a member. `id` is the member id that the node reports.
     pub async fn member_remove(&mut self, id: u64) -> Result<(), String> {
         let _response: Empty = self.call("/etcdserverpb.Cluster/MemberRemove", MemberRemoveRequest { id }).await?;
         Ok(())
     }
 
-    /// Deletes the key. Returns whether there was one.
+    /// Deletes the key. Returns whether it existed.
     pub async fn delete(&mut self, key: &str) -> Result<bool, String> {
         let key = key.as_bytes().to_vec();
         let response: DeleteRangeResponse = self.call("/etcdserverpb.KV/DeleteRange", KeyRequest { key }).await?;
         Ok(response.deleted > 0)
     }
 
-    /// Waits for a lock.
+    /// Acquires a lock, waiting until it is available.
     pub async fn lock(&mut self, name: &str, lease: i64) -> Result<LockResponse, String> {
         self.call("/v3lockpb.Lock/Lock", LockRequest { name: name.as_bytes().to_vec(), lease }).await
     }
 
-    /// Releases the lock that this key holds.
+    /// Releases the lock owned by `key`.
     pub async fn unlock(&mut self, key: Vec<u8>) -> Result<(), String> {
         let _response: Empty = self.call("/v3lockpb.Lock/Unlock", KeyRequest { key }).await?;
         Ok(())
@@ -318,7 +319,7 @@ mod tests {
 
     use super::*;
 
-    /// etcd's own client sends the same bytes. The revision 0 is there although it is the default.
+    /// etcd's own client sends the same bytes. Revision 0 is encoded even though it is the default value.
     #[test]
     fn compare_encodes_zero_create_revision_explicitly() {
         let operand = Some(CompareOperand::CreateRevision(0));

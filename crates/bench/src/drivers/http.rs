@@ -1,4 +1,4 @@
-//! HTTP/1.1, as much of it as the lock APIs over it need.
+//! The subset of HTTP/1.1 needed to drive the HTTP lock APIs.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,24 +11,24 @@ use super::client_state::{ClientState, Reply, Request};
 use super::leasehold_apis::{DAPR_STORE, OWNER};
 use super::pipeline::WireCodec;
 
-/// An answer has a short head and a short body.
+/// Limit on the size of a response body. Expected responses are much smaller.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// What is sent over a connection.
+/// Encodes requests and decodes responses for one HTTP connection.
 pub(crate) struct HttpCodec {
     pub(crate) api: HttpApi,
 }
 
-/// A lock API in JSON.
+/// A JSON lock API.
 pub(crate) enum HttpApi {
     Dapr {
         expiry_s: i32,
     },
     Hold {
         ttl_ms: u128,
-        /// The first half of all ids of this connection.
+        /// The first half of every hold id on this connection.
         id_prefix: u64,
-        /// How many holds each lock has had.
+        /// Number of holds started so far, per lock.
         hold_counts: HashMap<String, u64>,
     },
 }
@@ -38,7 +38,7 @@ impl HttpApi {
         Self::Hold { ttl_ms: ttl.as_millis(), id_prefix: random::rng().random(), hold_counts: HashMap::new() }
     }
 
-    /// Path and body of a request. The name of a benchmark's lock has nothing in it that JSON escapes.
+    /// Returns the path and body of a request. Benchmark lock names never need JSON escaping.
     fn path_and_body(&mut self, request: Request, lock: &str) -> (String, String) {
         match (self, request) {
             (Self::Dapr { expiry_s }, Request::Take) => {
@@ -78,7 +78,8 @@ impl HttpApi {
     }
 }
 
-/// Different for each hold of a benchmark. The locks of one connection end in different numbers.
+/// Returns an id that is unique within the benchmark. Relies on the lock names of a connection ending in distinct
+/// numbers.
 fn hold_id(id_prefix: u64, lock: &str, number: u64) -> String {
     let client_index: u64 = lock.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
     format!("{id_prefix:016x}{client_index:08x}{number:08x}")

@@ -1,4 +1,4 @@
-//! Leasehold in a comparison: three nodes of this binary.
+//! Driver for Leasehold: three nodes running this binary.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::load::{connection, local_cluster};
 
 pub(crate) struct Leasehold {
     nodes: LocalCluster,
-    /// None: nothing is encrypted.
+    /// `None` if TLS is disabled.
     secret: Option<TemporarySecret>,
 }
 
 impl Leasehold {
-    /// With `doors` the nodes also serve Dapr's lock API and the Redis protocol.
+    /// Starts the nodes. If `with_all_apis` is set, they also serve Dapr's lock API and the Redis protocol.
     pub(crate) async fn start(dir: &Path, with_all_apis: bool) -> Result<Self, Failure> {
         let flags: &[&str] = if with_all_apis { &["--dapr-store", DAPR_STORE] } else { &[] };
         let cluster_options =
@@ -33,7 +33,7 @@ impl Leasehold {
         Ok(Self { nodes, secret: None })
     }
 
-    /// Starts nodes whose connections are all encrypted.
+    /// Starts the nodes with TLS on all connections.
     pub(crate) async fn start_encrypted(dir: &Path) -> Result<Self, Failure> {
         let secret = TemporarySecret::new()?;
         let cluster_options = LocalClusterOptions {
@@ -78,7 +78,7 @@ impl Leasehold {
     }
 }
 
-/// Runs a job against servers that speak Leasehold's API.
+/// Runs a job against servers that implement Leasehold's gRPC API.
 pub(crate) async fn run_job(
     job: &Job,
     addresses: Vec<String>,

@@ -1,4 +1,4 @@
-//! The same nodes of Leasehold, through their other doors: Dapr's lock API and the Redis protocol.
+//! Drives the same Leasehold nodes through their other APIs: Dapr's lock API, JSON holds and the Redis protocol.
 
 use std::time::Duration;
 
@@ -22,13 +22,13 @@ use crate::load::connection::{self, dial};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
 
-/// The lock store of Dapr's API that the nodes are started with.
+/// Name of the Dapr lock store that the nodes are configured with.
 pub(crate) const DAPR_STORE: &str = "lockstore";
-/// Names a caller to these APIs.
+/// The lock owner sent to these APIs.
 pub(crate) const OWNER: &str = "leasehold-bench";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A way to the locks beside the native one.
+/// A lock API other than the native gRPC one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protocol {
     DaprGrpc,
@@ -37,7 +37,7 @@ pub(crate) enum Protocol {
     Redis,
 }
 
-/// One door of all nodes.
+/// One API of the Leasehold cluster, with the addresses of all nodes.
 pub(crate) struct LeaseholdApi {
     pub(crate) protocol: Protocol,
     pub(crate) nodes: Vec<Addresses>,

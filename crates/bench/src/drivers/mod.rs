@@ -44,7 +44,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// A ttl for leases that are not renewed during the job.
+    /// Returns a TTL long enough for a lease to outlast the job without renewal.
     fn ttl_outlasting_run(&self) -> Duration {
         self.ttl.max(self.warm_up + self.duration + Duration::from_secs(300))
     }
@@ -63,8 +63,8 @@ impl Job {
 pub(crate) struct SystemDescription {
     pub(crate) name: &'static str,
     pub(crate) version: String,
-    /// How it runs, and what it has written to disk when it answers.
+    /// The system's topology, and what it persists before responding.
     pub(crate) durability: &'static str,
-    /// The operations that take and release a lock.
+    /// The operations used to acquire and release a lock.
     pub(crate) operations: &'static str,
 }

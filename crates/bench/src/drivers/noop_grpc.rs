@@ -1,4 +1,4 @@
-//! A gRPC server that answers at once (`noop_server.rs`): the most that any service can do with unary calls.
+//! Driver for the no-op gRPC server (`noop_server.rs`), which gives the upper bound for any service that uses unary calls.
 
 use std::path::Path;
 use std::time::Duration;

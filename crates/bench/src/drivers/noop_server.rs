@@ -1,5 +1,5 @@
-//! A gRPC server that answers acquires and releases at once, without a log, tables or checks. It shows what unary calls
-//! of these messages cost, and so the most that any service can do with them.
+//! A gRPC server that responds to acquires and releases immediately, with no log, state or validation. It isolates the
+//! cost of unary calls with these messages, which is an upper bound on the throughput of any real service.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ pub struct NoopServerArgs {
     listen: SocketAddr,
 }
 
-/// Serves until it is killed.
+/// Serves until the process is killed.
 pub(crate) async fn run(args: NoopServerArgs) -> Result<Exit, Failure> {
     let result =
         Server::builder().add_service(LockServiceServer::new(NoopLockService::default())).serve(args.listen).await;

@@ -1,5 +1,5 @@
-//! Drives systems that answer in the order of the requests. One task has all callers of a connection, and each of them
-//! has one request under way.
+//! Drives systems that reply in request order. One task runs all clients of a connection, and each client has one
+//! request in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,26 +15,26 @@ use super::processes::unavailable;
 use crate::load::schedule::Schedule;
 use crate::load::stats::Stats;
 
-/// How long operations that are under way at the end may take.
+/// Time allowed for in-flight operations to finish at the end of a run.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The protocol of a system.
+/// The wire protocol of a system.
 pub(crate) trait WireCodec: Send + 'static {
-    /// Sent at the end of the connection.
+    /// Sent just before the connection is closed.
     const CLOSE_MESSAGE: &'static [u8] = &[];
 
     fn encode_request(&mut self, request: Request, state: &ClientState, out: &mut Vec<u8>);
-    /// Reads the reply to a request once it is complete. The error is the system's own text.
+    /// Decodes the reply to `request`, or returns `None` if it is incomplete. Errors carry the system's own message.
     fn decode_reply(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String>;
 }
 
-/// A connection that is ready for work.
+/// An established connection and its codec.
 pub(crate) struct PipelinedConnection<D> {
     pub(crate) stream: TcpStream,
     pub(crate) codec: D,
 }
 
-/// Lets all connections work until the end of the schedule.
+/// Runs all connections until the schedule ends.
 pub(crate) async fn drive<D: WireCodec>(
     connections: Vec<PipelinedConnection<D>>,
     states: Vec<Vec<ClientState>>,
@@ -68,7 +68,7 @@ async fn run_connection<D: WireCodec>(
     let mut stats = Stats::default();
     stats.set_window(schedule.window);
     let (mut out, mut input) = (Vec::new(), BytesMut::with_capacity(64 << 10));
-    // Requests without a reply, with their callers, in the order of the replies.
+    // In-flight requests and their client indexes, in the order in which the replies will arrive.
     let mut in_flight = VecDeque::with_capacity(states.len());
     let now = schedule.clock.now();
     for (index, state) in states.iter_mut().enumerate() {
@@ -98,7 +98,7 @@ async fn run_connection<D: WireCodec>(
             }
         }
     }
-    // All replies are there, so a failure has no effect.
+    // All replies have been received, so errors can be ignored.
     let _ = stream.write_all(D::CLOSE_MESSAGE).await;
     let _ = stream.shutdown().await;
     Ok(stats)

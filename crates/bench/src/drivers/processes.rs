@@ -1,4 +1,4 @@
-//! Starts processes of other systems and ends them in any case.
+//! Spawns the processes of other systems and ensures that they are killed afterward.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -11,14 +11,14 @@ use std::time::Duration;
 use leasehold_cli::exit::{Exit, Failure};
 use tokio::process::{Child, Command};
 
-/// How long a system may take until it serves.
+/// Time allowed for a system to start serving.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const REMOVED_ENV_PREFIXES: [&str; 4] = ["ETCD", "CONSUL", "ZOO", "HAZELCAST"];
-/// If a system does not start, so many lines of its log are shown.
+/// Number of log lines shown if a system fails to start.
 const LOG_TAIL_LINES: usize = 10;
 
-/// Running processes. Dropping this kills them.
+/// A set of child processes, which are killed on drop.
 #[derive(Debug, Default)]
 pub(crate) struct ChildProcesses(Vec<ChildProcess>);
 
@@ -30,26 +30,26 @@ struct ChildProcess {
 }
 
 impl ChildProcesses {
-    /// Starts a process. Its output goes to a file in the folder.
+    /// Spawns a process and redirects its output to a log file in `dir`.
     pub(crate) fn start(&mut self, name: &str, dir: &Path, command: &mut Command) -> Result<(), Failure> {
         let to_failure = |error: std::io::Error| unavailable(&format!("cannot start {name}: {error}"));
         let log = dir.join(format!("{name}.log"));
         let file = File::create(&log).map_err(to_failure)?;
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(to_failure)?).stderr(file);
-        // Variables of these systems are meant for the operator's own instances.
+        // Environment variables for these systems are meant for the operator's own instances.
         let should_remove =
             |name: &OsString| REMOVED_ENV_PREFIXES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
         std::env::vars_os().map(|(name, _)| name).filter(should_remove).for_each(|name| {
             command.env_remove(name);
         });
-        // With a process group of its own it gets no signals of the terminal. This process ends it in order.
+        // A separate process group shields the child from terminal signals, so that this process controls its shutdown.
         command.process_group(0).kill_on_drop(true);
         let child = command.spawn().map_err(to_failure)?;
         self.0.push(ChildProcess { name: name.to_owned(), child, log });
         Ok(())
     }
 
-    /// Waits until `ready` returns something. It fails if a process ends, or after a time limit.
+    /// Polls `ready` until it returns `Some`. Fails if a process exits or the startup timeout elapses.
     pub(crate) async fn wait_until<T, F: Future<Output = Option<T>>>(
         &mut self,
         description: &str,
@@ -73,7 +73,7 @@ impl ChildProcesses {
         })
     }
 
-    /// Fails if a process has ended.
+    /// Returns an error if any process has exited.
     pub(crate) fn ensure_running(&mut self) -> Result<(), Failure> {
         for process in &mut self.0 {
             if let Ok(Some(status)) = process.child.try_wait() {
@@ -88,10 +88,10 @@ impl ChildProcesses {
         self.0.iter().map(|process| log_tail(&process.log)).collect()
     }
 
-    /// Kills all processes and waits for their ends.
+    /// Kills all processes and waits for them to exit.
     pub(crate) async fn kill_all(&mut self) {
         for mut process in self.0.drain(..) {
-            // This fails if the process has ended already.
+            // Fails if the process has already exited.
             let _ = process.child.kill().await;
         }
     }
@@ -108,7 +108,7 @@ pub(crate) fn unavailable(problem: &str) -> Failure {
     Failure::new(Exit::Unavailable, format!("unavailable: {problem}"))
 }
 
-/// Finds a program on the path. The error names its Debian package.
+/// Looks up `program` in `PATH`. The error names the Debian package that provides it.
 pub(crate) fn find_in_path(program: &str, package: &str) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file());
@@ -117,17 +117,17 @@ pub(crate) fn find_in_path(program: &str, package: &str) -> Result<PathBuf, Fail
     })
 }
 
-/// The first line that a program prints about its version.
+/// Returns the first line of a program's version output.
 pub(crate) async fn version_line(program: &Path, flag: &str) -> String {
     let output = Command::new(program).arg(flag).stdin(Stdio::null()).output().await;
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     text.lines().next().unwrap_or_default().to_owned()
 }
 
-/// Ports of loopback that are free now.
+/// Returns `count` loopback ports that are currently free.
 pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
     let to_failure = |error: std::io::Error| Failure::internal(format!("no free port: {error}"));
-    // All are bound at the same time, so that no two are equal.
+    // Keep all ports bound at the same time so that they are distinct.
     let listeners = (0..count)
         .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
         .collect::<std::io::Result<Vec<_>>>()

@@ -1,4 +1,4 @@
-//! Redis: one server that writes to its disk before it answers. It keeps one copy.
+//! Driver for Redis: a single, unreplicated server that syncs to disk before replying.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,10 +20,10 @@ use super::{CompareWorkload, Job, SystemDescription};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
 
-/// Deletes the key if the caller holds it. Every lock library sends such a script.
+/// Deletes the key if the client owns it. Every lock library sends a script like this.
 const UNLOCK_SCRIPT: &str =
     "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
-/// The value of the key. Lock libraries use 20 to 40 random bytes.
+/// The value stored under the key. Lock libraries use 20 to 40 random bytes.
 const LOCK_VALUE: &str = "0123456789abcdef0123456789abcdef";
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -144,7 +144,7 @@ async fn call(stream: &mut TcpStream, args: &[&str]) -> Result<BytesFrame, Strin
         .unwrap_or_else(|_| Err(format!("no reply within {CALL_TIMEOUT:?}")))
 }
 
-/// Writes a command as clients do: an array of bulk strings.
+/// Encodes a command as a RESP array of bulk strings.
 fn encode(args: &[&str], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
     for arg in args {

@@ -1,4 +1,4 @@
-//! Drives systems of unary calls: every caller is a task of its own.
+//! Drives systems that use unary calls. Each client runs in its own task.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use crate::load::schedule::Schedule;
 use crate::load::stats::Stats;
 use crate::load::virtual_client::RETRY_DELAY;
 
-/// How long operations that are under way at the end may take.
+/// Time allowed for in-flight operations to finish at the end of a run.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How a system is called.
+/// A client for a system that uses unary calls.
 pub(crate) trait UnaryClient: Send + 'static {
-    /// One request of the seat, and its reply. An error is a text for people.
+    /// Sends one request and returns the reply, or a human-readable error message.
     fn call(&mut self, request: Request, state: &ClientState) -> impl Future<Output = Result<Reply, String>> + Send;
 }
 
-/// Lets all callers work until the end of the schedule.
+/// Runs all clients until the schedule ends.
 pub(crate) async fn drive<C: UnaryClient>(
     clients: Vec<(C, ClientState)>,
     schedule: &Schedule,

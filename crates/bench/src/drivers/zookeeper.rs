@@ -1,4 +1,5 @@
-//! ZooKeeper: three nodes of Debian's package. A lock is an ephemeral node that is created and deleted.
+//! Driver for ZooKeeper: three nodes from the Debian package. A lock is an ephemeral znode, created to acquire and
+//! deleted to release.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -21,20 +22,20 @@ use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
 
 const NODES: usize = 3;
-/// The script of Debian's package that starts a server.
+/// The server start script in the Debian package.
 const SERVER_SCRIPT: &str = "/usr/share/zookeeper/bin/zkServer.sh";
 const DEBIAN_PACKAGE: &str = "zookeeper";
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest ttl of a session, in ms. No session is renewed during a run.
+/// Maximum session timeout. Sessions are not renewed during a run.
 const SESSION_TIMEOUT_MS_MAX: u64 = 86_400_000;
 const OP_CREATE: i32 = 1;
 const OP_DELETE: i32 = 2;
-/// Ends a session and removes its ephemeral nodes: 8 bytes, request number 1, kind -11.
+/// Closes a session, which removes its ephemeral znodes. The fields are length 8, xid 1 and opcode -11.
 const CLOSE_SESSION_REQUEST: [u8; 12] = [0, 0, 0, 8, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xf5];
 const FLAG_EPHEMERAL: i32 = 1;
 const ERR_NO_NODE: i32 = -101;
 const ERR_NODE_EXISTS: i32 = -110;
-/// All rights, for everybody.
+/// ACL bitmask that grants all permissions.
 const PERMS_ALL: i32 = 31;
 
 pub(crate) struct Zookeeper {
@@ -68,7 +69,6 @@ impl Zookeeper {
                 clients[id - 1]
             );
             for (index, (peer, election)) in (1..).zip(peers.iter().zip(elections)) {
-                // Writing to a string cannot fail.
                 let _ = writeln!(text, "server.{index}=127.0.0.1:{peer}:{election}");
             }
             let file = dir.join(format!("zookeeper-{id}.cfg"));
@@ -127,13 +127,13 @@ impl Zookeeper {
         }
         let schedule = Schedule::starting_now(&clock, job.warm_up, job.duration, stop);
         let result = pipeline::drive(connections, job_state.client_states(job), &schedule).await;
-        // If this fails, the session ends by its ttl, and its nodes with it.
+        // If this fails, the session times out and its znodes are removed then.
         let _closed = call(&mut holder, &CLOSE_SESSION_REQUEST).await;
         result
     }
 }
 
-/// For each node whether it leads, once one leads and the others follow.
+/// Returns whether each node is the leader, or `None` unless all nodes are serving and exactly one is the leader.
 async fn leader_flags(addresses: &[String]) -> Option<Vec<bool>> {
     let mut is_leader = Vec::new();
     for address in addresses {
@@ -144,7 +144,7 @@ async fn leader_flags(addresses: &[String]) -> Option<Vec<bool>> {
     (is_leader.iter().filter(|is_leader| **is_leader).count() == 1).then_some(is_leader)
 }
 
-/// Sends one of ZooKeeper's text commands.
+/// Sends a four-letter-word command and returns the response.
 async fn four_letter_command(address: &str, word: &str) -> Result<String, String> {
     let round_trip = async {
         let mut stream = names::connect(address).await?;
@@ -162,7 +162,8 @@ async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
     let mut stream = names::connect(address).await.map_err(|error| error.to_string())?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut out = Vec::new();
-    // Protocol 0, last seen 0, the ttl, a new session with an empty password, not read-only.
+    // Connect request: protocol version 0, last seen zxid 0, the session timeout, session id 0 (new session), an empty
+    // password, not read-only.
     out.put_i32(0);
     out.put_i64(0);
     out.put_i32(i32::try_from(session_ms).unwrap_or(i32::MAX));
@@ -174,12 +175,13 @@ async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
     framed.put_i32(i32::try_from(out.len()).unwrap_or(0));
     framed.extend_from_slice(&out);
     let response = call(&mut stream, &framed).await?;
-    // The answer has the protocol and the ttl. A ttl of 0 is a refusal.
+    // The response starts with the protocol version and the negotiated timeout. A timeout of 0 means that the session
+    // was rejected.
     let granted = response.get(4..8).map(|mut bytes| bytes.get_i32());
     if granted.is_some_and(|ttl| ttl > 0) { Ok(stream) } else { Err("zookeeper rejected the session".to_owned()) }
 }
 
-/// Sends one request on an idle connection and returns the answer.
+/// Sends one request on an idle connection and returns the response.
 async fn call(stream: &mut TcpStream, request: &[u8]) -> Result<Vec<u8>, String> {
     let round_trip = async {
         stream.write_all(request).await?;
@@ -192,14 +194,14 @@ async fn call(stream: &mut TcpStream, request: &[u8]) -> Result<Vec<u8>, String>
     result.map_err(|error| error.to_string())
 }
 
-/// Begins a request: space for its length, its number, and its kind.
+/// Writes a request header: a placeholder for the length, the xid and the opcode.
 fn write_header(xid: i32, opcode: i32, out: &mut Vec<u8>) {
     out.put_i32(0);
     out.put_i32(xid);
     out.put_i32(opcode);
 }
 
-/// Writes the length at the beginning of the request in `out`.
+/// Fills in the length prefix of the request in `out`.
 fn write_length_prefix(out: &mut [u8]) {
     let length = i32::try_from(out.len().saturating_sub(4)).unwrap_or(0);
     if let Some(head) = out.first_chunk_mut::<4>() {
@@ -235,12 +237,12 @@ fn write_delete_request(xid: i32, name: &str, out: &mut Vec<u8>) {
     let start = out.len();
     write_header(xid, OP_DELETE, out);
     write_path(name, out);
-    // Any version.
+    // Version -1 matches any version.
     out.put_i32(-1);
     write_length_prefix(&mut out[start..]);
 }
 
-/// ZooKeeper's format of messages.
+/// Codec for Jute, ZooKeeper's wire format.
 struct JuteCodec {
     xid: i32,
 }

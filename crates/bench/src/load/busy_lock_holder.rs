@@ -1,4 +1,4 @@
-//! The caller that holds the locks which others are to find held.
+//! The client that holds the locks that the other clients try-lock.
 
 use std::sync::Arc;
 
@@ -12,14 +12,13 @@ use super::virtual_client::{
 };
 use super::worker::SharedState;
 
-/// A namespace allows so many locks in one acquire.
+/// A namespace's limit on the number of locks in one acquire.
 const LOCKS_PER_ACQUIRE_MAX: usize = 64;
 
 pub(crate) struct BusyLockHolder {
     shared: Arc<SharedState>,
     session: String,
     is_session_open: bool,
-    /// Locks that it has.
     held_count: usize,
     request_ids: RequestIdGenerator,
 }

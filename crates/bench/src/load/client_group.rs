@@ -1,5 +1,5 @@
-//! A lane: one connection with its callers. On a stream, one task drives all callers. It hands them the answers of one
-//! message, and sends their next operations together.
+//! A connection and the clients that share it. In streaming mode, one task drives all clients: it dispatches the
+//! responses in a message and sends the resulting operations as a batch.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,13 +17,12 @@ use super::schedule::Schedule;
 use super::stats::Stats;
 use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient};
 
-/// How often a lane looks at what is due.
+/// Interval between checks for expired timers.
 const TICK_INTERVAL: Duration = Duration::from_millis(5);
-/// Pause between two attempts to reopen a broken connection.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct ClientGroup {
-    /// It connects to one of these, and to the next one after a failure.
+    /// Candidate addresses. After a failure, the group moves on to the next one.
     addresses: Vec<String>,
     address_index: usize,
     dialer: Dialer,
@@ -34,21 +33,21 @@ pub(crate) struct ClientGroup {
     pub(crate) stats: Stats,
 }
 
-/// The state of a lane during one phase.
+/// The state of a client group during one phase.
 struct PhaseState<'a> {
     phase: Phase,
     schedule: &'a Schedule,
     outbox: Vec<(u64, Asked)>,
-    /// Callers that wait for an answer.
+    /// Whether each client is waiting for a response.
     in_flight: Vec<bool>,
     timers: BinaryHeap<Reverse<(Moment, usize)>>,
-    /// Callers that are not done.
+    /// Number of clients that have not finished the phase.
     unfinished: usize,
 }
 
 impl ClientGroup {
-    /// Connects to the address with this number, or to the next one that can be reached. Addresses that cannot be
-    /// reached count as errors.
+    /// Connects to the address at `index`, or to the next reachable one. Each unreachable address is recorded as an
+    /// error.
     pub(crate) async fn open(
         dialer: Dialer,
         addresses: &[String],
@@ -83,7 +82,7 @@ impl ClientGroup {
         Err(problem)
     }
 
-    /// Lets every caller go through a phase, on the stream.
+    /// Runs all clients through one phase, using the stream.
     pub(crate) async fn run_phase(
         &mut self,
         phase: Phase,
@@ -92,7 +91,7 @@ impl ClientGroup {
     ) -> Result<(), String> {
         let result = self.run_event_loop(phase, schedule, deadline).await;
         if result.is_err() {
-            // Answers to old operations must not reach the next phase.
+            // Drop the stream so that stale responses cannot leak into the next phase.
             self.stream = None;
         }
         result
@@ -148,7 +147,7 @@ impl ClientGroup {
         Ok(())
     }
 
-    /// Opens the connection again, to the next address.
+    /// Reconnects, starting with the next address.
     async fn reconnect(&mut self, schedule: &Schedule, deadline: Moment) -> Result<(), String> {
         loop {
             self.address_index = (self.address_index + 1) % self.addresses.len();
@@ -165,7 +164,7 @@ impl ClientGroup {
     }
 }
 
-/// A connection, and the stream on it unless calls are unary.
+/// Opens a connection and, unless `unary` is set, a stream on it.
 async fn connect(
     dialer: &Dialer,
     address: &str,
@@ -223,7 +222,7 @@ impl PhaseState<'_> {
         Ok(())
     }
 
-    /// Lets the callers go on whose time has come.
+    /// Steps all clients whose timers have expired.
     fn wake_due_clients(&mut self, clients: &mut [Box<dyn VirtualClient>], stats: &mut Stats, now: Moment) {
         while let Some(Reverse((moment, client_index))) = self.timers.peek().copied()
             && moment <= now
@@ -233,7 +232,7 @@ impl PhaseState<'_> {
         }
     }
 
-    /// After a connection broke, the fate of its operations is unknown, so they are sent again.
+    /// Schedules all in-flight operations to be resent. Their outcome is unknown after a connection failure.
     fn retry_in_flight(&mut self) {
         self.outbox.clear();
         let now = self.schedule.clock.now();
@@ -244,7 +243,7 @@ impl PhaseState<'_> {
     }
 }
 
-/// Counts a refusal. It is an error if a repetition cannot help.
+/// Records a rejection. Returns an error if it is not retryable.
 pub(crate) fn record_rejection(error: &Error, stats: &mut Stats) -> Result<(), String> {
     let code = tonic::Code::from_i32(error.code);
     let reason = if error.reason.is_empty() { format!("{code:?}") } else { error.reason.clone() };

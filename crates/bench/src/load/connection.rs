@@ -1,4 +1,4 @@
-//! Opens connections to the nodes that `--target` means.
+//! Opens connections to the nodes selected by `--target`.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::schedule::with_timeout;
 
-/// A renewal of many sessions has a long answer.
+/// Large enough for the response to a renewal of many sessions.
 const DECODE_BYTES_MAX: usize = 64 << 20;
-/// Most operations in one message. The client library has the same limit.
+/// Maximum number of operations per message. The client library uses the same limit.
 const MESSAGE_OPERATIONS_MAX: usize = 256;
-/// How often a cluster in trouble is asked whether that is over, and the time between.
+/// Maximum number of status polls while waiting for an unhealthy cluster to recover.
 const STATUS_POLLS_MAX: usize = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -33,9 +33,9 @@ pub(crate) enum Target {
     Follower,
 }
 
-/// Asks the cluster for the addresses that `target` means. There is at least one.
+/// Queries the cluster for the addresses selected by `target`. The result is never empty.
 pub(crate) async fn target_addresses(options: &ClientOptions, target: Target) -> Result<Vec<String>, Failure> {
-    // This is also done for all nodes. It tells a cluster without a leader from a slow one.
+    // Fetch the status even for `Target::All`, to distinguish a leaderless cluster from a slow one.
     let status = wait_for_healthy_status(options).await?;
     if !status.trouble.is_empty() {
         let problem = format!("unavailable: {}; nothing was measured", status.trouble);
@@ -57,8 +57,8 @@ pub(crate) async fn target_addresses(options: &ClientOptions, target: Target) ->
     Ok(addresses)
 }
 
-/// The status of the cluster, without trouble if that ends soon: each election is some, and a node that has just
-/// joined says for a moment that no cluster is formed.
+/// Returns the cluster status, waiting briefly for it to become healthy. The status is unhealthy during every election,
+/// and a node that has just joined briefly reports that no cluster has formed.
 async fn wait_for_healthy_status(options: &ClientOptions) -> Result<StatusResponse, Failure> {
     let mut polls = 0;
     loop {
@@ -74,12 +74,11 @@ async fn wait_for_healthy_status(options: &ClientOptions) -> Result<StatusRespon
     }
 }
 
-/// Opens one connection without TLS.
+/// Opens a plaintext connection.
 pub(crate) async fn dial(address: &str, timeout: Duration) -> Result<Channel, String> {
     dial_with(&Dialer::tcp(), address, timeout).await
 }
 
-/// Opens one connection.
 async fn dial_with(dialer: &Dialer, address: &str, timeout: Duration) -> Result<Channel, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| format!("{address}: {error}"))?
@@ -88,7 +87,7 @@ async fn dial_with(dialer: &Dialer, address: &str, timeout: Duration) -> Result<
     with_timeout(timeout, address, dialing).await
 }
 
-/// Opens one connection whose calls bring the token of the client, if it has one.
+/// Opens a connection that attaches the client's access token, if any, to every call.
 pub(crate) async fn dial_authenticated(
     dialer: &Dialer,
     address: &str,
@@ -110,7 +109,7 @@ pub(crate) struct OperationStream {
 
 impl OperationStream {
     pub(crate) async fn open(channel: AuthChannel, timeout: Duration) -> Result<Self, String> {
-        // The channel never has more than one operation of each caller.
+        // Unbounded is safe here: the channel holds at most one operation per client.
         let (outgoing, mut requests) = mpsc::unbounded_channel();
         let messages = futures_util::stream::poll_fn(move |context| requests.poll_recv(context));
         let opening = async {
@@ -120,7 +119,7 @@ impl OperationStream {
         Ok(Self { outgoing, responses })
     }
 
-    /// Sends all operations. If the stream has ended, the stream of answers says so.
+    /// Sends all pending operations. If the stream has closed, the error surfaces on the response stream.
     pub(crate) fn send(&self, pending: &mut Vec<(u64, Asked)>) {
         while !pending.is_empty() {
             let batch_len = pending.len().min(MESSAGE_OPERATIONS_MAX);

@@ -1,4 +1,4 @@
-//! Measures how much CPU time a process takes during a run.
+//! Measures the CPU usage of a process during a run.
 
 use std::time::Duration;
 
@@ -6,12 +6,13 @@ use leasehold_client::clock::Moment;
 
 use super::schedule::{Schedule, sleep_until};
 
-/// Linux reports CPU time in this unit, on every architecture that Leasehold supports.
+/// The unit in which Linux reports CPU time on every architecture that Leasehold supports.
 const TICKS_PER_SECOND: u64 = 100;
-/// How soon the early end of a run is noticed.
+/// Interval between checks for an early stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The share of one core, in percent, that the process took during the measured time. None without a process.
+/// Returns the CPU usage of the process during the measurement window, as a percentage of one core. Returns `None` if
+/// there is no process to measure.
 pub(crate) async fn usage_percent(pid: Option<u32>, schedule: &Schedule) -> Option<f64> {
     let pid = pid?;
     let start = cpu_seconds_at(pid, schedule, schedule.window.starts_at).await?;
@@ -19,7 +20,7 @@ pub(crate) async fn usage_percent(pid: Option<u32>, schedule: &Schedule) -> Opti
     Some(100.0 * (end - start) / schedule.window.duration().as_secs_f64())
 }
 
-/// CPU time in seconds at this moment, or at the end of the run if that is earlier.
+/// Waits until `moment`, or until the run is stopped, and returns the CPU time of the process in seconds.
 async fn cpu_seconds_at(pid: u32, schedule: &Schedule, moment: Moment) -> Option<f64> {
     while schedule.clock.now() < moment && !schedule.is_stopped() {
         sleep_until(&schedule.clock, moment.min(schedule.clock.now().after(POLL_INTERVAL))).await;
@@ -28,10 +29,10 @@ async fn cpu_seconds_at(pid: u32, schedule: &Schedule, moment: Moment) -> Option
     parse_cpu_seconds(&stat, TICKS_PER_SECOND)
 }
 
-/// User and system time from a line of `/proc/PID/stat`.
+/// Parses the sum of user and system time from the contents of `/proc/PID/stat`.
 #[expect(clippy::cast_precision_loss, reason = "ticks of a process are far below 2^53")]
 fn parse_cpu_seconds(stat: &str, ticks_per_second: u64) -> Option<f64> {
-    // The name is in parentheses and may contain any character.
+    // The command name is in parentheses and may contain any character.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let (user, system) = (fields.next()?.parse::<u64>().ok()?, fields.next()?.parse::<u64>().ok()?);
     Some((user + system) as f64 / ticks_per_second as f64)

@@ -1,4 +1,4 @@
-//! The caller of `expiry`. It lets its lease run out while it waits for the same lock again.
+//! The client for the `expiry` workload. It lets its lease expire while it waits to reacquire the same lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) struct ExpiryClient {
     request_ids: RequestIdGenerator,
     state: ExpiryState,
     token: u64,
-    /// No other grant may come before this moment.
+    /// The earliest time at which the current lease may expire. The lock must not be granted again before then.
     expires_at: Option<Moment>,
 }
 
@@ -93,7 +93,7 @@ impl ExpiryClient {
             (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(Acquired::Granted(granted)) })) => {
                 self.record_grant(context);
                 self.token = granted.grants.first().map_or(0, |grant| grant.token);
-                // The moment of the grant is not known exactly. The end of a renewed lease is.
+                // The exact time of the grant is unknown, so renew the lease to get a known expiry time.
                 self.state = ExpiryState::Renewing { lease: granted.lease, sent_at: context.now };
                 if context.is_ending {
                     self.state = ExpiryState::Releasing;

@@ -1,4 +1,4 @@
-//! The caller that fills the tables. It holds many locks beside the load, each under its own lease.
+//! A client that inflates the cluster's state by holding many extra locks during the run, each with its own lease.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,18 +15,17 @@ use super::virtual_client::{
 };
 use super::worker::SharedState;
 
-/// Most keepers of a run. Each has one operation under way while it takes its locks.
+/// Maximum number of these clients per run. Each has one operation in flight while it acquires its locks.
 pub(crate) const EXTRA_LOCK_HOLDERS_MAX: usize = 512;
 
 pub(crate) struct ExtraLockHolder {
     shared: Arc<SharedState>,
-    /// Its number among the keepers.
     index: usize,
-    /// How many locks it is to hold.
+    /// Number of locks that this client should hold.
     lock_count: usize,
-    /// When their leases end. None: after the run.
+    /// When the leases expire. `None` if they outlast the run.
     expires_at: Option<Moment>,
-    /// Their tokens, in the order of the names.
+    /// Fencing tokens of the held locks, by lock index.
     tokens: Vec<u64>,
     request_ids: RequestIdGenerator,
 }

@@ -1,4 +1,4 @@
-//! Starts three nodes of this binary to measure them, with default settings and temporary data.
+//! Starts a local three-node cluster from this binary, with default settings and temporary data directories.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,11 +9,10 @@ use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
 use leasehold_platform::net::Dialer;
 
 pub(crate) const NODES: u64 = 3;
-/// How long they may take to form a cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Their data lies below `parent`, or in the folder for temporary files.
+/// Returns options that put the nodes' data under `parent`, or in the system's temporary directory.
 pub(crate) fn cluster_options(parent_dir: Option<&Path>) -> LocalClusterOptions<'_> {
     LocalClusterOptions {
         dir_prefix: "leasehold-bench-",
@@ -56,7 +55,6 @@ async fn fetch_status(nodes: &LocalCluster, dialer: &Dialer) -> Result<StatusRes
     Ok(cluster_status(&options).await?)
 }
 
-/// The process id of the leader.
 pub(crate) async fn leader_pid(nodes: &LocalCluster, dialer: &Dialer) -> Result<Option<u32>, Failure> {
     let status = fetch_status(nodes, dialer).await?;
     let leader = status.nodes.iter().find(|node| node.role() == Role::Leader);

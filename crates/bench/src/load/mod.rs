@@ -1,4 +1,4 @@
-//! One run on a cluster of Leasehold: it opens connections, gives each its callers, and takes them through the phases.
+//! A benchmark run against a Leasehold cluster: opens the connections, assigns clients to them, and runs the phases.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -39,16 +39,16 @@ use stats::Stats;
 use virtual_client::{Phase, VirtualClient, WAIT_MS};
 use worker::{ContendedLock, SharedState, Worker, WorkerMode};
 
-/// How long preparing or cleaning up may take, apart from locks that are held beside the load.
+/// Timeout for the prepare and cleanup phases, excluding the time allowed for extra locks.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Such locks get one second more for each of these.
+/// The phase timeout is extended by one second for this many extra locks.
 const EXTRA_LOCKS_PER_SECOND: usize = 1_000;
-/// How much longer than the longest wait operations may take at the end of the load.
+/// Time allowed for in-flight operations to finish at the end of a run, in addition to the longest wait.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much longer than the run a session lives without a renewal.
+/// Added to the run's duration to get a session TTL that needs no renewal.
 const SESSION_TTL_MARGIN: Duration = Duration::from_secs(300);
 
-/// The workload, with its own settings.
+/// A workload and its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Workload {
     Uncontended,
@@ -71,7 +71,7 @@ impl Workload {
         }
     }
 
-    /// The unit of its throughput.
+    /// Returns the unit in which throughput is counted.
     pub(crate) const fn unit(&self) -> &'static str {
         match self {
             Self::Uncontended => "cycles",
@@ -89,9 +89,9 @@ impl Workload {
 pub(crate) struct RunPlan {
     pub(crate) workload: Workload,
     pub(crate) clients: usize,
-    /// Locks that are held all the time beside the load.
+    /// Number of extra locks held throughout the run.
     pub(crate) extra_locks: usize,
-    /// When these locks end, counted from the beginning of the run.
+    /// When the extra locks expire, measured from the start of the run.
     pub(crate) extra_locks_ttl: Option<Duration>,
     pub(crate) connections: usize,
     pub(crate) addresses: Vec<String>,
@@ -101,21 +101,20 @@ pub(crate) struct RunPlan {
     pub(crate) ttl: Duration,
     pub(crate) warm_up: Duration,
     pub(crate) duration: Duration,
-    /// How long opening a connection may take.
     pub(crate) connect_timeout: Duration,
-    /// The leader's process, if it is known. Its CPU time is measured.
+    /// The leader's process id, if known. Used to measure its CPU usage.
     pub(crate) leader_pid: Option<u32>,
 }
 
-/// The result of a run.
 #[derive(Debug, Default)]
 pub(crate) struct RunResult {
     pub(crate) stats: Stats,
-    /// In percent of one core, during the measured time. It exceeds 100 if the leader uses several cores.
+    /// The leader's CPU usage during the measurement window, as a percentage of one core. Can exceed 100 if the leader
+    /// uses several cores.
     pub(crate) leader_cpu_percent: Option<f64>,
 }
 
-/// Runs all phases. What was prepared is released in any case.
+/// Runs all phases. Cleanup runs even if an earlier phase fails.
 pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Failure> {
     let clock = Clock::system();
     let mut groups = connect_groups(plan).await.map_err(unavailable)?;
@@ -140,7 +139,7 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
     Ok(RunResult { stats, leader_cpu_percent })
 }
 
-/// How long it may take to acquire, or to release, the locks that are held beside the load.
+/// Returns the time allowed for acquiring or releasing the extra locks.
 fn extra_locks_timeout(plan: &RunPlan) -> Duration {
     Duration::from_secs((plan.extra_locks / EXTRA_LOCKS_PER_SECOND) as u64)
 }
@@ -171,7 +170,7 @@ async fn connect_groups(plan: &RunPlan) -> Result<Vec<ClientGroup>, String> {
     Ok(groups.into_iter().map(|(_, lane)| lane).collect())
 }
 
-/// Spreads the callers of the workload over the lanes.
+/// Creates the workload's clients and distributes them across the groups.
 fn assign_clients(plan: &RunPlan, clock: &Clock, groups: &mut [ClientGroup]) {
     let clients = create_clients(plan, clock.now());
     let count = groups.len();
@@ -252,7 +251,7 @@ fn create_session_batches(
     (0..batch_count).map(batch).collect()
 }
 
-/// Lets all lanes go through a phase, each in a task of its own.
+/// Runs one phase on all groups, each in its own task.
 async fn run_phase(
     groups: &mut Vec<ClientGroup>,
     phase: Phase,

@@ -1,4 +1,4 @@
-//! The picture of a run: throughput at the top, latencies below.
+//! Plots a run: throughput in the top panel, latencies in the bottom panel.
 
 use std::path::Path;
 
@@ -14,45 +14,43 @@ const MARGIN_RIGHT: f64 = 170.0;
 const MARGIN_TOP: f64 = 50.0;
 const PANEL_GAP: f64 = 70.0;
 const COLORS: [&str; 8] = ["#1f77b4", "#d62728", "#2ca02c", "#9467bd", "#ff7f0e", "#8c564b", "#17becf", "#7f7f7f"];
-/// Grid lines of a panel.
 const GRID_INTERVALS: u32 = 4;
 
-/// One curve.
+/// A named data series.
 #[derive(Debug, Clone)]
 pub(crate) struct Series {
     pub(crate) name: String,
     pub(crate) points: Vec<(f64, f64)>,
 }
 
-/// A picture.
 #[derive(Debug, Clone)]
 pub(crate) struct Plot {
     pub(crate) title: String,
-    /// The unit of the throughput's x axis.
+    /// Unit of the throughput panel's x axis.
     pub(crate) x_unit: String,
     pub(crate) throughput_unit: String,
     pub(crate) throughput: Vec<Series>,
-    /// In milliseconds, by the number of the percentile.
+    /// Latencies in milliseconds, by percentile index.
     pub(crate) latencies: Vec<Series>,
 }
 
-/// A panel: its place, and the ends of its axes.
+/// The position and axis ranges of a panel.
 struct Panel {
     top: f64,
     x_max: f64,
     scale: Scale,
 }
 
-/// The y axis.
+/// The scale of a y axis.
 #[derive(Debug, Clone, Copy)]
 enum Scale {
     /// Linear, from zero to this value.
     Linear(f64),
-    /// Logarithmic, from one power of ten to another.
+    /// Logarithmic, between these two powers of ten.
     Log10(i32, i32),
 }
 
-/// Lower latencies, in ms, are drawn as this one.
+/// Lower latencies are clamped to this value.
 const LATENCY_MS_MIN: f64 = 0.01;
 
 fn max_coordinate(lines: &[Series], value: fn(&(f64, f64)) -> f64) -> f64 {
@@ -71,7 +69,7 @@ impl Scale {
         Self::Log10(low, high.max(low + 1))
     }
 
-    /// The place of a value: 0 at the bottom, 1 at the top.
+    /// Maps `value` to a position on the axis, from 0 (bottom) to 1 (top).
     fn normalize(self, value: f64) -> f64 {
         match self {
             Self::Linear(max) => value / max,
@@ -79,7 +77,7 @@ impl Scale {
         }
     }
 
-    /// Values with a grid line.
+    /// Returns the values at which grid lines are drawn.
     fn ticks(self) -> Vec<f64> {
         match self {
             Self::Linear(max) => {
@@ -149,7 +147,7 @@ impl Plot {
         )
     }
 
-    /// Writes the picture into a file.
+    /// Writes the plot to `path` as SVG.
     pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
         std::fs::write(path, self.to_svg())
             .map_err(|error| Failure::usage(format!("--svg: {}: {error}", path.display())))

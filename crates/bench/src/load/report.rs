@@ -1,4 +1,4 @@
-//! Reports a run, for people and for programs.
+//! Prints the results of a run as a table or as JSON.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,6 @@ use super::plot::{Plot, Series};
 use super::stats::{BUCKET_WIDTH, LatencyKind, Stats};
 use super::{RunPlan, RunResult};
 
-/// Percentiles that are drawn.
 const PLOTTED_PERCENTILES: [f64; 7] = [0.0, 50.0, 75.0, 90.0, 99.0, 99.9, 100.0];
 
 /// Latencies of one kind, in milliseconds.
@@ -41,18 +40,18 @@ impl From<&Histogram<u64>> for LatencyJson {
     }
 }
 
-/// What `-o json` prints.
+/// The output of `-o json`.
 #[derive(Debug, Serialize)]
 struct ReportJson<'a> {
     workload: &'a str,
     transport: &'a str,
     callers: usize,
     connections: usize,
-    /// Locks that were held beside the load.
+    /// Number of extra locks held during the run.
     held: usize,
     endpoints: &'a [String],
     seconds: f64,
-    /// The unit of the count.
+    /// The unit of `count`.
     unit: &'a str,
     count: u64,
     throughput_per_s: f64,
@@ -60,9 +59,9 @@ struct ReportJson<'a> {
     over_time: OverTimeJson,
     error_count: u64,
     errors: &'a BTreeMap<String, u64>,
-    /// Sessions that ended although they were renewed.
+    /// Number of sessions that expired despite being renewed.
     sessions_lost: u64,
-    /// In percent of one core. Absent if the leader's process is not known.
+    /// Percentage of one core. `None` if the leader's process id is unknown.
     leader_cpu_percent: Option<f64>,
 }
 
@@ -72,13 +71,11 @@ struct OverTimeJson {
     counts: Vec<u64>,
 }
 
-/// Microseconds as milliseconds.
 #[expect(clippy::cast_precision_loss, reason = "latencies are bounded far below 2^53")]
 fn micros_to_millis(micros: u64) -> f64 {
     micros as f64 / 1_000.0
 }
 
-/// Rounds to three decimals.
 pub(crate) fn round_to_thousandths(number: f64) -> f64 {
     (number * 1_000.0).round() / 1_000.0
 }
@@ -87,7 +84,6 @@ pub(crate) fn latencies_json(stats: &Stats) -> BTreeMap<&'static str, LatencyJso
     stats.latencies().iter().map(|(kind, histogram)| (kind.name(), histogram.into())).collect()
 }
 
-/// Prints a run.
 pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Result<(), Failure> {
     let stats = &outcome.stats;
     let error_count = stats.errors().values().sum();
@@ -132,7 +128,6 @@ pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Resu
     Ok(())
 }
 
-/// The rows of a table of latencies, in milliseconds.
 fn print_latency_table(stats: &Stats) {
     let row = |(kind, histogram): (&LatencyKind, &Histogram<u64>)| {
         let at = |quantile: f64| format!("{:.3}", micros_to_millis(histogram.value_at_quantile(quantile)));
@@ -145,7 +140,7 @@ fn print_latency_table(stats: &Stats) {
     );
 }
 
-/// A picture of a run: throughput over time, latencies by percentile.
+/// Builds a plot of throughput over time and latency by percentile.
 #[expect(clippy::cast_precision_loss, reason = "counts of a run are far below 2^53")]
 pub(crate) fn build_plot(plan: &RunPlan, stats: &Stats) -> Plot {
     let bucket_s = BUCKET_WIDTH.as_secs_f64();
@@ -173,7 +168,7 @@ pub(crate) fn build_plot(plan: &RunPlan, stats: &Stats) -> Plot {
     }
 }
 
-/// Latencies in milliseconds at the drawn percentiles. The x value is the number of the percentile.
+/// Returns the latency in milliseconds at each plotted percentile. The x value is the percentile's index.
 #[expect(clippy::cast_precision_loss, reason = "there are seven of them")]
 pub(crate) fn percentile_series(name: &str, histogram: &Histogram<u64>) -> Series {
     let point =
@@ -181,7 +176,7 @@ pub(crate) fn percentile_series(name: &str, histogram: &Histogram<u64>) -> Serie
     Series { name: name.to_owned(), points: PLOTTED_PERCENTILES.iter().enumerate().map(point).collect() }
 }
 
-/// The names of the drawn percentiles.
+/// Returns the axis labels for the plotted percentiles.
 pub(crate) fn percentile_labels() -> Vec<String> {
     PLOTTED_PERCENTILES.iter().map(|percentile| format!("p{percentile}")).collect()
 }

@@ -1,4 +1,4 @@
-//! The times of a run, which all its connections share.
+//! The timing of a run, shared by all its connections.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use leasehold_client::clock::{Clock, Moment};
 
 use super::stats::MeasurementWindow;
 
-/// Tells a run to end early, after a signal.
+/// Set on a signal to stop a run early.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StopFlag(Arc<AtomicBool>);
 
@@ -23,7 +23,6 @@ impl StopFlag {
     }
 }
 
-/// The times of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Schedule {
     pub(crate) clock: Clock,
@@ -32,7 +31,7 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// A run that begins now with its warm-up.
+    /// Creates a schedule whose warm-up starts now.
     pub(crate) fn starting_now(clock: &Clock, warm_up: Duration, duration: Duration, stop: &StopFlag) -> Self {
         let starts_at = clock.now().after(warm_up);
         Self {
@@ -46,18 +45,18 @@ impl Schedule {
         now >= self.window.ends_at || self.is_stopped()
     }
 
-    /// Whether it ends early.
+    /// Returns whether an early stop was requested.
     pub(crate) fn is_stopped(&self) -> bool {
         self.stop.is_requested()
     }
 }
 
-/// Waits until this moment, to about a millisecond.
+/// Sleeps until `moment`, with a precision of about one millisecond.
 pub(crate) async fn sleep_until(clock: &Clock, moment: Moment) {
     tokio::time::sleep(moment.since(clock.now())).await;
 }
 
-/// The result of the future, or an error after a time limit.
+/// Awaits `future`, or returns an error that includes `description` if the timeout elapses.
 pub(crate) async fn with_timeout<T>(
     timeout: Duration,
     description: &str,

@@ -1,4 +1,4 @@
-//! The caller of `sessions`: many sessions, opened one after another and renewed together.
+//! The client for the `sessions` workload. It opens a batch of sessions one at a time and renews them together.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,35 +15,33 @@ use super::virtual_client::{
 };
 use super::worker::SharedState;
 
-/// Most sessions that one message renews.
+/// Maximum number of sessions renewed by one message.
 const BATCH_SIZE_MAX: usize = 500;
-/// A connection has at least this many batches if there are few sessions.
+/// Target number of batches per connection when there are few sessions.
 const BATCHES_PER_CONNECTION: usize = 4;
-/// How often an idle caller checks whether the run is to end.
+/// Interval at which an idle client checks whether the run is ending.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What all batches of a run share.
+/// Settings shared by all batches of a run.
 #[derive(Debug)]
 pub(crate) struct SessionPlan {
     pub(crate) shared: Arc<SharedState>,
     pub(crate) ttl_ms: u64,
-    /// Between two renewals of a session.
     pub(crate) renew_interval: Duration,
-    /// Batches in all.
     pub(crate) batch_count: usize,
 }
 
-/// How many sessions a batch has.
+/// Returns the number of sessions per batch.
 pub(crate) fn batch_size(sessions: usize, connections: usize) -> usize {
     sessions.div_ceil(BATCHES_PER_CONNECTION * connections.max(1)).clamp(1, BATCH_SIZE_MAX)
 }
 
 pub(crate) struct SessionBatch {
     plan: Arc<SessionPlan>,
-    /// Its number among the batches. They renew one after another, not all at once.
+    /// Index of this batch, used to stagger renewals.
     index: usize,
     sessions: Vec<String>,
-    /// How many of its sessions are open.
+    /// Number of sessions that are open.
     open_count: usize,
     is_prepared: bool,
     renew_at: Option<Moment>,
@@ -71,7 +69,7 @@ impl SessionBatch {
         Operation::Renew(RenewRequest { leases, all_or_nothing: false })
     }
 
-    /// Sends the renewal if it is due. Otherwise it says when to look again.
+    /// Returns the renewal if it is due, and otherwise the time of the next check.
     fn renew_if_due(&mut self, now: Moment) -> Step {
         let renew_at = *self.renew_at.get_or_insert_with(|| {
             let position = u32::try_from(self.index).unwrap_or(0);
@@ -89,7 +87,7 @@ impl SessionBatch {
         let now = context.now;
         if let Some(sent_at) = self.sent_at.take() {
             context.stats.record_latency(LatencyKind::Renew, now.since(sent_at), now);
-            // This counts from the send, so that a slow answer does not reduce the load.
+            // Schedule from the send time so that a slow response does not reduce the load.
             self.renew_at = Some(sent_at.after(self.plan.renew_interval));
         }
         let mut alive = response.leases.iter().map(|lease| {
@@ -113,7 +111,7 @@ impl SessionBatch {
             Some(Answer::Renew(response)) => self.handle_renew_response(context, &response),
             Some(other) => return record_unexpected_response(context, &other),
         }
-        // Open sessions must stay alive until all callers are ready.
+        // Keep the open sessions alive until all clients are ready.
         if let Step::Send(renewal) = self.renew_if_due(context.now) {
             return Step::Send(renewal);
         }

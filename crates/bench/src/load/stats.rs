@@ -1,4 +1,4 @@
-//! The counts of a run: latencies, work over time, and errors.
+//! Statistics for a run: latencies, throughput over time, and errors.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,33 +7,32 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use leasehold_client::clock::Moment;
 
-/// Work is counted in slots of this length.
+/// Width of the time buckets in which completed work is counted.
 pub(crate) const BUCKET_WIDTH: Duration = Duration::from_millis(100);
-/// Longest latency, in µs. A longer one counts as this.
+/// Higher latencies are clamped to this value.
 const LATENCY_US_MAX: u64 = 600_000_000;
-/// Precision of latencies, in digits.
+/// Precision of the latency histograms.
 const SIGNIFICANT_DIGITS: u8 = 3;
-/// Most kinds of errors. Further ones are counted together.
+/// Maximum number of distinct errors tracked. Any others share one counter.
 const ERROR_KINDS_MAX: usize = 32;
 
-/// A span that is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LatencyKind {
-    /// From an acquire's first send to its grant.
+    /// From first sending an acquire until its grant.
     Acquire,
-    /// From a release's first send to its answer.
+    /// From first sending a release until its response.
     Release,
-    /// From a try's first send to the answer that the lock is held.
+    /// From first sending a try-lock until the response that the lock is held.
     DeniedTryLock,
-    /// From the send of a release to the arrival of the next one's grant.
+    /// From sending a release until the next waiter receives its grant.
     Handover,
-    /// From the send of a linearizable read to its answer.
+    /// From sending a linearizable read until its response.
     Get,
-    /// From the send of a renewal of many leases to its answer.
+    /// From sending a batch renewal until its response.
     Renew,
-    /// From the promised end of a lease to the arrival of the next one's grant.
+    /// From the expected expiry of a lease until the next waiter receives its grant.
     ExpiryLag,
-    /// An acquire of the load beside what is measured.
+    /// An acquire by a background client.
     Background,
 }
 
@@ -52,7 +51,7 @@ impl LatencyKind {
     }
 }
 
-/// The measured time. Only errors count outside of it.
+/// The measured part of a run. Outside of it, only errors are recorded.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MeasurementWindow {
     pub(crate) starts_at: Moment,
@@ -69,26 +68,26 @@ impl MeasurementWindow {
     }
 }
 
-/// The counts of one connection, or of several together.
+/// Statistics for one connection, or merged from several.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     window: Option<MeasurementWindow>,
     latencies: BTreeMap<LatencyKind, Histogram<u64>>,
-    /// Units of work in all, and in each slot of the window.
+    /// Total units of work completed. `buckets` breaks this down by time.
     completed: u64,
     buckets: Vec<u64>,
     errors: BTreeMap<String, u64>,
-    /// Sessions that ended although they were renewed.
+    /// Number of sessions that expired despite being renewed.
     pub(crate) sessions_lost: u64,
 }
 
 impl Stats {
-    /// Counts what happens in `window` from now on.
+    /// Sets the window within which latencies and completed work are recorded.
     pub(crate) fn set_window(&mut self, window: MeasurementWindow) {
         self.window = Some(window);
     }
 
-    /// Counts a span that ends now.
+    /// Records the latency of an operation that finished at `now`, if that is within the window.
     pub(crate) fn record_latency(&mut self, kind: LatencyKind, latency: Duration, now: Moment) {
         if self.window.is_some_and(|window| window.contains(now)) {
             let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1);
@@ -98,7 +97,7 @@ impl Stats {
         }
     }
 
-    /// Counts units of work that are done now.
+    /// Records work completed at `now`, if that is within the window.
     pub(crate) fn record_completed(&mut self, units: u64, now: Moment) {
         let Some(window) = self.window.filter(|window| window.contains(now)) else { return };
         self.completed += units;
@@ -110,7 +109,7 @@ impl Stats {
         self.buckets[bucket] += units;
     }
 
-    /// Counts an error, also outside of the window.
+    /// Records an error, even outside the window.
     pub(crate) fn record_error(&mut self, reason: &str) {
         if let Some(count) = self.errors.get_mut(reason) {
             *count += 1;
@@ -123,19 +122,19 @@ impl Stats {
     fn histogram_mut(&mut self, kind: LatencyKind) -> Option<&mut Histogram<u64>> {
         match self.latencies.entry(kind) {
             Entry::Occupied(histogram) => Some(histogram.into_mut()),
-            // A histogram can have these bounds.
+            // Cannot fail: the bounds are valid.
             Entry::Vacant(entry) => {
                 Some(entry.insert(Histogram::new_with_bounds(1, LATENCY_US_MAX, SIGNIFICANT_DIGITS).ok()?))
             }
         }
     }
 
-    /// Adds the counts of another connection or round.
+    /// Merges in the stats of another connection or round.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.window = self.window.or(other.window);
         for (kind, histogram) in &other.latencies {
             if let Some(mine) = self.histogram_mut(*kind) {
-                // Both have the same bounds.
+                // Cannot fail: both histograms have the same bounds.
                 let _ = mine.add(histogram);
             }
         }
@@ -154,14 +153,14 @@ impl Stats {
         self.completed
     }
 
-    /// Units per second, over the whole window.
+    /// Returns the units completed per second, averaged over the window.
     pub(crate) fn throughput(&self) -> f64 {
         let seconds = self.window.map_or(0.0, |window| window.duration().as_secs_f64());
         #[expect(clippy::cast_precision_loss, reason = "a count of work done in a run is far below 2^53")]
         if seconds > 0.0 { self.completed as f64 / seconds } else { 0.0 }
     }
 
-    /// Units in each slot of the window, without an incomplete last slot.
+    /// Returns the units completed in each bucket of the window, omitting a partial last bucket.
     pub(crate) fn buckets(&self) -> Vec<u64> {
         let full_buckets = self.window.map_or(0, |window| window.duration().as_millis() / BUCKET_WIDTH.as_millis());
         let mut buckets = self.buckets.clone();

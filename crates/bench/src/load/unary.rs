@@ -1,4 +1,5 @@
-//! Runs the same callers on unary calls. Each caller has a task, and all calls share a connection.
+//! Runs the virtual clients over unary calls. Each client has its own task, and all clients of a group share one
+//! connection.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,7 +19,7 @@ use super::stats::Stats;
 use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient};
 
 impl ClientGroup {
-    /// Lets every caller go through a phase, with unary calls.
+    /// Runs all clients through one phase, using unary calls.
     pub(crate) async fn run_phase_unary(
         &mut self,
         phase: Phase,
@@ -94,7 +95,7 @@ async fn run_client(
     }
 }
 
-/// The operations that callers send.
+/// Sends `operation` as a unary call. Supports only the operations that the workloads use.
 async fn call(client: &mut LockServiceClient<AuthChannel>, operation: Asked) -> Result<Answer, Status> {
     Ok(match operation {
         Asked::Acquire(request) => Answer::Acquire(client.acquire(request).await?.into_inner()),

@@ -1,5 +1,6 @@
-//! A caller: a small state machine that says what to send next. It knows no connection. So the same caller runs on a
-//! stream, where one task has all callers of a connection, and on unary calls, with a task of its own.
+//! A virtual client: a small state machine that decides what to send next. It is independent of the transport, so the
+//! same client can run on a stream, where one task drives all clients of a connection, or on unary calls, where it has
+//! its own task.
 
 use std::time::Duration;
 
@@ -12,55 +13,57 @@ use rand::Rng;
 
 use super::stats::Stats;
 
-/// Pause after a failure.
+/// Delay before retrying after a failure.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// Longest wait of one attempt. By default a namespace allows no longer one.
+/// Maximum wait per attempt. This is the default limit of a namespace.
 pub(crate) const WAIT_MS: u64 = 30_000;
-/// The owner of the locks, as others see it.
+/// The owner name that other clients see on the benchmark's locks.
 pub(crate) const OWNER: &str = "leasehold bench";
 
-/// The three phases of a run. A phase begins when all callers have ended the one before.
+/// The phases of a run. A phase starts when all clients have finished the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Open sessions, and take the locks that others are to find held.
+    /// Open sessions and acquire the locks that stay held during the run.
     Prepare,
-    /// Make the load, warm-up included.
+    /// Generate load, including the warm-up.
     Run,
-    /// Release what was prepared.
+    /// Release everything that was set up in `Prepare`.
     Cleanup,
 }
 
-/// The next step of a caller.
+/// A client's next action.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are sends; a box would be one more allocation for each")]
 pub(crate) enum Step {
-    /// Send this operation and wait for its answer.
+    /// Send this operation and wait for the response.
     Send(Operation),
-    /// Do nothing until this moment.
+    /// Stay idle until this time.
     WaitUntil(Moment),
-    /// Nothing is left to do in this phase.
+    /// The client has finished this phase.
     Done,
 }
 
-/// What a caller may know.
+/// The inputs to one step of a client.
 pub(crate) struct StepContext<'a> {
     pub(crate) phase: Phase,
-    /// When the answer arrived.
+    /// The time of this step. If there is a response, this is when it arrived.
     pub(crate) now: Moment,
-    /// The load is to end: release what is held, and acquire nothing new.
+    /// Whether the run is ending. If so, the client releases its locks and acquires no new ones.
     pub(crate) is_ending: bool,
     pub(crate) stats: &'a mut Stats,
 }
 
 pub(crate) trait VirtualClient: Send {
-    /// Says what comes next. It is called at the beginning of a phase, with every answer, and when the time of
-    /// [`Step::At`] has come. If it is called without an answer while an operation is under way, that failed. Errors
-    /// are counted elsewhere, so the caller only sends the operation again.
+    /// Returns the client's next action. Called at the start of a phase, for every response, and when a [`Step::At`]
+    /// timer fires.
+    ///
+    /// A call without a response while an operation is in flight means that the operation failed. Errors are counted
+    /// elsewhere, so the client only needs to resend it.
     fn step(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step;
 }
 
-/// The request ids of one caller. Each caller counts as a client instance of its own with one request under way. So the
-/// lowest counter without an answer is always that of the request itself.
+/// Generates request ids for one client. Each virtual client acts as a separate client instance with one request in
+/// flight, so its lowest unanswered counter is always that of the current request.
 #[derive(Debug)]
 pub(crate) struct RequestIdGenerator {
     client: u64,
@@ -73,31 +76,31 @@ impl RequestIdGenerator {
         Self { client: random::rng().random_range(1..=u64::MAX), counter: 0, attempt: 0 }
     }
 
-    /// The next acquire gets a new id.
+    /// Advances to a new id for the next acquire.
     pub(crate) fn start_new_request(&mut self) {
         self.counter += 1;
         self.attempt = 0;
     }
 
-    /// Makes an operation that sends the present id once more.
+    /// Builds the next attempt of the current request.
     pub(crate) fn next_attempt(&mut self, acquire: AcquireRequest) -> Operation {
         self.attempt += 1;
         let request_id = Some(RequestId { client: self.client, counter: self.counter });
-        // As the clients do. Otherwise nodes would remember every request for a minute.
+        // The client libraries set this too. Otherwise, nodes would retain every request for a minute.
         let lowest_unanswered = self.counter;
         Operation::Acquire(AcquireRequest { request_id, attempt: self.attempt, lowest_unanswered, ..acquire })
     }
 }
 
-/// What keeps a grant alive.
+/// The lease that a grant is attached to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LeaseSource<'a> {
-    /// A lease for the grant alone, of so many milliseconds.
+    /// A dedicated lease with this TTL, in milliseconds.
     OwnLease(u64),
     Session(&'a str),
 }
 
-/// An exclusive acquire. Without `wait_ms` it is a try.
+/// Builds an exclusive acquire. It is a try-lock if `wait_ms` is `None`.
 pub(crate) fn acquire(
     namespace: &str,
     names: &[String],
@@ -134,13 +137,12 @@ pub(crate) fn close_lease(lease: &str) -> Operation {
     Operation::CloseLease(CloseLeaseRequest { lease: lease.to_owned() })
 }
 
-/// The id of a new session.
 pub(crate) fn new_session_id() -> String {
     let mut rng = random::rng();
     format!("{:016x}{:016x}", rng.random_range(1..=u64::MAX), rng.random_range(0..=u64::MAX))
 }
 
-/// Counts an answer that no caller expects.
+/// Records an unexpected response as an error and schedules a retry.
 pub(crate) fn record_unexpected_response(context: &mut StepContext<'_>, response: &Answer) -> Step {
     let mut text = format!("unexpected: {response:?}");
     let cut = text.char_indices().nth(60).map_or(text.len(), |(at, _)| at);

@@ -1,4 +1,4 @@
-//! The caller of `uncontended`, `contended`, `try-busy` and `mixed`. It does one action after another.
+//! The client for the `uncontended`, `contended`, `try-busy` and `mixed` workloads. It runs actions in a closed loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -18,46 +18,45 @@ use super::virtual_client::{
     new_session_id, open_session, record_unexpected_response, release,
 };
 
-/// What a worker does again and again.
+/// The action that a worker repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WorkerMode {
-    /// Acquires and releases a lock of its own.
+    /// Acquires and releases its own lock.
     Uncontended,
-    /// The same, as load beside what is measured.
+    /// Like `Uncontended`, but as background load that does not count toward throughput.
     Background,
-    /// Waits for one of the contended locks, and releases it at once.
+    /// Waits for one of the contended locks and releases it immediately.
     Contended,
-    /// Tries one of the locks that another holds.
+    /// Try-locks one of the locks that another client holds.
     TryBusy,
-    /// Of 100 actions, 70 use its own lock, 15 try held ones, 10 wait for contended ones, and 5 read.
+    /// 70% uncontended cycles, 15% try-locks on held locks, 10% waits for contended locks, and 5% reads.
     Mixed,
 }
 
-/// What all workers of a run share.
+/// State shared by all clients of a run.
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub(crate) namespace: String,
-    /// Time to live of a lease that is not renewed, in ms.
+    /// TTL of the workers' leases, which are not renewed.
     pub(crate) ttl_ms: u64,
-    /// Ttl of a session, in ms. It is longer than the run, so that no session needs a renewal.
+    /// Session TTL. It exceeds the run's duration, so sessions need no renewal.
     pub(crate) session_ttl_ms: u64,
-    /// The beginning of all lock names.
+    /// Prefix of all lock names.
     pub(crate) prefix: String,
-    /// Locks that many wait for.
     pub(crate) contended_locks: Vec<ContendedLock>,
-    /// Locks that are held during the run.
+    /// Locks that stay held throughout the run.
     pub(crate) busy_locks: Vec<String>,
-    /// The zero point of shared times.
+    /// The reference point for shared timestamps.
     pub(crate) origin: Moment,
-    /// Callers that still open sessions, or take the locks beside the load.
+    /// Number of clients that are still opening sessions or acquiring extra locks.
     pub(crate) clients_preparing: AtomicUsize,
 }
 
-/// A lock that many wait for.
+/// A lock that many clients compete for.
 #[derive(Debug)]
 pub(crate) struct ContendedLock {
     pub(crate) name: String,
-    /// When its last release was sent, in ns since the origin. 0 means never.
+    /// When the last release was sent, in nanoseconds since the origin, or 0 if there has been none.
     last_release_ns: AtomicU64,
 }
 
@@ -66,7 +65,8 @@ impl ContendedLock {
         Self { name, last_release_ns: AtomicU64::new(0) }
     }
 
-    /// Notes that a caller has the lock and releases it at once. Returns how long ago the release before was sent.
+    /// Records that a client acquired the lock and is about to release it. Returns the time since the previous release
+    /// was sent.
     pub(crate) fn record_handover(&self, origin: Moment, now: Moment) -> Option<Duration> {
         let now_ns = u64::try_from(now.since(origin).as_nanos()).unwrap_or(u64::MAX).max(1);
         let before = self.last_release_ns.swap(now_ns, Ordering::Relaxed);
@@ -92,7 +92,6 @@ enum WorkerState {
 pub(crate) struct Worker {
     shared: Arc<SharedState>,
     mode: WorkerMode,
-    /// Its number among the workers.
     index: usize,
     own_lock: String,
     session: Option<String>,
@@ -139,7 +138,7 @@ impl Worker {
         }
     }
 
-    /// Begins the next action, or sends again what got no answer.
+    /// Starts the next action, or resends the operation that received no response.
     fn next_step(&mut self, context: &StepContext<'_>) -> Step {
         if let WorkerState::Idle = self.state {
             if context.is_ending {
@@ -221,7 +220,8 @@ impl Worker {
                 self.state = WorkerState::Idle;
                 self.next_step(context)
             }
-            // The same id keeps the place in the queue. At the end, closing the session gives the place up.
+            // Retrying with the same request id keeps the queue position. At the end of the run, closing the session
+            // removes the waiter.
             (Acquired::WaitEnded(_), Action::Contended(_)) if context.is_ending => {
                 self.state = WorkerState::Idle;
                 Step::Done

@@ -1,5 +1,5 @@
-//! An acquire with a guard: which locks to take, and what they hang on. If the default session ends, the wait goes on
-//! under a new one.
+//! The builder behind every acquire that returns a guard: the locks to acquire, and the lease to attach them to. If the
+//! default session ends, the wait continues under a new one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +19,18 @@ use crate::options::TTL_DEFAULT;
 use crate::types::{Acquired, HeldInfo};
 use crate::wire::call::ceil_millis;
 
-/// What the grants are to hang on.
+/// The lease or session to attach the grants to.
 #[derive(Debug, Clone)]
 pub(crate) enum LeaseSource {
     /// The client's default session.
     DefaultSession,
-    /// This session.
+    /// An explicitly chosen session.
     Session(Arc<SessionCore>),
-    /// A lease of their own.
+    /// A dedicated lease with this TTL.
     OwnLease(Duration),
 }
 
-/// An acquire that is not sent yet.
+/// An acquire request that has not been sent yet.
 #[derive(Debug, Clone)]
 pub(crate) struct AcquireBuilder {
     shared: Arc<ClientCore>,
@@ -46,7 +46,7 @@ enum GuardOutcome {
     TimedOut,
 }
 
-/// The outcome of a try with a guard.
+/// The outcome of a try-lock with a guard.
 #[derive(Debug)]
 pub(crate) enum TryOutcome {
     Acquired(GuardCore),
@@ -58,10 +58,10 @@ impl AcquireBuilder {
         let spec = AcquireSpec {
             namespace: shared.inner.options.namespace.clone(),
             locks,
-            // Empty for the owner of the session.
+            // An empty owner defaults to the session's owner.
             owner: String::new(),
             metadata: String::new(),
-            // Replaced when it is known.
+            // A placeholder until the lease is chosen.
             lease: LeaseSpec::OwnLease { ttl_ms: 0 },
             actor: String::new(),
             lock_delay_ms: 0,
@@ -90,7 +90,8 @@ impl AcquireBuilder {
         self.spec.lock_delay_ms = if delay.is_zero() { 0 } else { ceil_millis(delay) };
     }
 
-    /// Returns what to ask for, with an owner if it needs one. Limits are checked by the cluster.
+    /// Builds the request, filling in the client's owner if the locks have their own lease. The cluster enforces the
+    /// limits.
     pub(crate) fn build_spec(&self) -> Result<AcquireSpec, Error> {
         if self.spec.locks.is_empty() {
             return Err(Error::Options { field: "locks", problem: "at least one lock is required".to_owned() });
@@ -150,8 +151,8 @@ impl AcquireBuilder {
             LeaseSource::DefaultSession => loop {
                 let core = self.default_session(wait_deadline).await?;
                 match acquire_in_session(&core, &spec, wait, wait_deadline).await {
-                    // The wait goes on under a new session, at the end of the queue. If the session was closed here,
-                    // the caller wants no other one.
+                    // Rejoin the end of the queue under a new session, unless this process closed the session
+                    // deliberately.
                     Err(Error::SessionLost { loss }) if loss != Loss::Closed => {
                         tracing::debug!(session = %core.id, %loss, "retrying an acquire under a new session");
                         if wait_deadline.is_some_and(|end| self.inner().clock.now() >= end) {
@@ -168,14 +169,13 @@ impl AcquireBuilder {
     async fn default_session(&self, wait_deadline: Option<Moment>) -> Result<Arc<SessionCore>, Error> {
         let inner = self.inner();
         let end = inner.call_deadline();
-        // Even a wait of no length gets an answer from the cluster.
+        // Allow time to open the session, so that even a zero wait gets a response from the cluster.
         let end = wait_deadline
             .map_or(end, |wait_deadline| wait_deadline.max(inner.clock.now().after(SESSION_OPEN_TIMEOUT_MIN)).min(end));
         self.shared.default_session.get_or_open(&self.shared, inner.time_until(end)).await
     }
 }
 
-/// The least time to give to the opening of a session.
 const SESSION_OPEN_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 fn to_guard_outcome(
@@ -193,7 +193,7 @@ fn to_guard_outcome(
     }
 }
 
-/// Acquires under a session that is alive. If the session ends first, returns [`Error::SessionLost`].
+/// Acquires under a live session. Returns [`Error::SessionLost`] if the session ends first.
 async fn acquire_in_session(
     core: &Arc<SessionCore>,
     spec: &AcquireSpec,
@@ -205,7 +205,7 @@ async fn acquire_in_session(
     if let Some(loss) = core.loss() {
         return Err(Error::SessionLost { loss });
     }
-    // From here on, the news that a grant has ended can be faster than the grant.
+    // From here on, the event that ends a grant can arrive before the grant itself.
     let _in_flight = core.tracker.begin_request();
     let outcome = tokio::select! {
         biased;

@@ -1,5 +1,5 @@
-//! Sends one acquire until it is answered. It waits in the queue without polling, follows failover, and confirms grants
-//! that came late.
+//! Retries one acquire request until it gets a response. Waits in the queue without polling, handles failover, and
+//! confirms late grants.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,47 +19,52 @@ use crate::wire::call::{INITIAL_RESEND_TIMEOUT, RetryState, ceil_millis, timeout
 use crate::wire::retry_decision::RetryDecision;
 use crate::wire::stream::{Stream, StreamError};
 
-/// One attempt waits in the queue for at most this long (`wait_max` of the cluster; RULES.md, M14).
+/// The longest that one attempt waits in the queue (the cluster's `wait_max`; RULES.md, M14).
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(30);
-/// A longer wait sends its next attempt after this time, while it still has its place in the queue (M15).
+/// A longer wait sends its next attempt after this interval, while the request still has its queue position (M15).
 const WAIT_REFRESH_INTERVAL: Duration = Duration::from_secs(20);
-/// However short the wait, the cluster has this long to return a first result: the limit applies to queueing. It covers
-/// a commit between distant sites, or the failover from a hung node.
+/// The minimum time that the cluster gets to return a first result, because the caller's wait limit applies only to
+/// queueing. Covers a commit between distant sites, or failover from a hung node.
 const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a node may take, beyond the caller's time, to say that the wait has ended. After that the client cancels.
+/// How long past the caller's deadline to wait for the node to report the timeout. After that, the client cancels the
+/// request.
 const WAIT_TIMEOUT_SLACK: Duration = Duration::from_millis(100);
-/// How long to wait for the answer to that cancel. After that, the caller hears that the fate of its request is
-/// unknown. A commit between distant sites takes up to a second, and the cancel may need two attempts.
+/// How long to wait for the response to a cancellation before reporting an unknown outcome. A commit between distant
+/// sites takes up to a second, and the cancellation may need two attempts.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
-/// If an attempt was under way for this long before its stream broke, earlier trouble is over: pings were answered.
+/// An attempt that was in flight for this long before its stream broke resets the retry state, because the node must
+/// have been responding to pings.
 const BROKEN_STREAM_RESET_THRESHOLD: Duration = Duration::from_secs(3);
-/// The same for an attempt that a node answered "unavailable". It is longer than nodes hold a call without a leader.
+/// Like `BROKEN_STREAM_RESET_THRESHOLD`, but for an attempt that failed as unavailable. Longer than a node without a
+/// leader holds a request.
 const UNAVAILABLE_RESET_THRESHOLD: Duration = Duration::from_secs(10);
-/// These reasons of an "unavailable" say that the request never reached the log. With other reasons, a node that stops
-/// or loses its leader ends the waits that it holds, and they stay in the queue.
+/// Reasons of an `Unavailable` error that guarantee that the request never reached the log. With any other reason the
+/// request may still be queued: a node that shuts down or loses its leader fails its pending waits without dequeuing
+/// them.
 const NOT_PROPOSED_REASONS: [&str; 5] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_READY", "NOT_FOUNDED"];
 
 /// The outcome of one request id.
 pub(crate) enum RequestOutcome {
     Granted(v1::Granted),
-    /// An answer without a grant.
+    /// A response other than a grant.
     NotGranted(AcquireOutcome),
-    /// The caller's time is up, and no node has answered.
+    /// The caller's deadline passed before any node responded.
     DeadlineExceeded,
 }
 
-/// One acquire, which can take several request ids.
+/// The state of one acquire call, which may use several request ids.
 pub(crate) struct AcquireCall<'a> {
     inner: &'a Arc<Inner>,
     spec: &'a AcquireSpec,
     wait: Wait,
     wait_deadline: Option<Moment>,
-    /// When attempts stop. It equals `give_up` after the first result, and may be later before.
+    /// The time after which no further attempt is sent. Equals `wait_deadline` once the first result has arrived, and
+    /// may be later until then.
     retry_deadline: Option<Moment>,
-    /// Whether anything was sent yet, under any id.
+    /// Whether any attempt has been sent, under any request id.
     has_sent: bool,
     retry_state: RetryState,
-    /// Since when no attempt has worked. A wait survives this for `call_timeout`.
+    /// The start of the current run of failed attempts. A wait survives an outage of up to `call_timeout`.
     outage_start: Moment,
 }
 
@@ -80,16 +85,16 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Returns whether the request may have had an effect that this client does not know of.
+    /// Returns whether the request may have taken effect without this client receiving the result.
     pub(crate) fn is_outcome_unknown(&self) -> bool {
         self.retry_state.attempts.is_outcome_unknown()
     }
 
-    /// Sends attempts of one request id until one of them is answered.
+    /// Sends attempts under one request id until one gets a response.
     pub(crate) async fn send_with_retries(&mut self, request: &mut Request) -> Result<RequestOutcome, Error> {
         let mut resend_timeout = INITIAL_RESEND_TIMEOUT;
         if self.wait != Wait::Try {
-            // The request before this one was answered, perhaps after a long wait.
+            // The previous request got a response, possibly after a long wait, which must not count as an outage.
             self.outage_start = self.inner.clock.now();
         }
         loop {
@@ -107,7 +112,8 @@ impl<'a> AcquireCall<'a> {
             let operation = request.next_attempt(self.spec, wait_ms);
             self.has_sent = true;
             let timeout = self.attempt_timeout(sent, resend_timeout);
-            // The node says that it cannot do it before this client sends it elsewhere. So nothing is in doubt.
+            // Pass the timeout to the node, so that it fails the attempt before the client retries elsewhere and the
+            // outcome stays known.
             let timeout_ms = match self.wait {
                 Wait::Try => ceil_millis(timeout),
                 _ => ceil_millis(self.outage_deadline().since(sent)),
@@ -126,8 +132,9 @@ impl<'a> AcquireCall<'a> {
                     self.retry_state.record_failure(stream.endpoint, stream_error == StreamError::Closed, text)
                 }
                 None if wait_ms.is_some() => {
-                    // It is time to re-arm, or the caller's time is up. The stream is alive, so there is no trouble.
-                    // But from now on, the request may have a place in the queue, whatever the next attempt is told.
+                    // Either the wait is due for a refresh, or the caller's deadline has passed. The stream is alive,
+                    // so this is not a failure. However, the request may now be queued, whatever the response to the
+                    // next attempt.
                     self.retry_state.reset();
                     self.retry_state.attempts.record_unknown_outcome("the request may be queued");
                     self.outage_start = self.inner.clock.now();
@@ -145,11 +152,11 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Returns a live stream, within the caller's time and the bound on outages.
+    /// Waits for a live stream, until the retry deadline or the outage deadline, whichever is earlier.
     async fn wait_for_stream(&self, now: Moment) -> Result<Arc<Stream>, Error> {
         let end = self.retry_deadline.map_or(self.outage_deadline(), |end| end.min(self.outage_deadline()));
         let remaining = end.since(now);
-        // A wait of no length is sent all the same, so that the node can say what is wrong with it.
+        // Send the request even if the wait is zero, so that the node can report the validation error.
         let timeout = if self.has_sent { remaining } else { remaining.max(Duration::from_millis(1)) };
         if timeout.is_zero() {
             return Err(self.timeout_error());
@@ -170,7 +177,8 @@ impl<'a> AcquireCall<'a> {
         self.retry_state.timeout_error(self.inner)
     }
 
-    /// How long this attempt asks to wait in the queue. It is rounded up, so it is zero only if the caller said so.
+    /// Returns the queue wait to request in this attempt. It is rounded up, so it is zero only if the caller passed
+    /// zero.
     fn wait_ms(&self, sent: Moment) -> Option<u64> {
         match (self.wait, self.wait_deadline) {
             (Wait::Try, _) => None,
@@ -180,7 +188,6 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// How long to wait for an answer to this attempt.
     fn attempt_timeout(&self, sent: Moment, resend_timeout: Duration) -> Duration {
         match (self.wait, self.retry_deadline) {
             (Wait::Try, _) => resend_timeout.min(self.outage_deadline().since(sent)),
@@ -189,7 +196,7 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Notes since when there is trouble, after an attempt has failed.
+    /// Updates the start of the outage after a failed attempt.
     fn record_failure(&mut self, sent: Moment, reset_threshold: Duration) {
         let now = self.inner.clock.now();
         if self.wait == Wait::Try {
@@ -226,7 +233,7 @@ impl<'a> AcquireCall<'a> {
             acquire_response::Result::WaitEnded(_) => {
                 let now = self.inner.clock.now();
                 self.outage_start = now;
-                // The node rounds down. Less than a millisecond that is left is no reason to ask again.
+                // The node rounds down, so a remainder of about a millisecond is not worth another attempt.
                 let remaining = self.wait_deadline.map_or(ATTEMPT_WAIT_MAX, |end| end.since(now));
                 if remaining < Duration::from_millis(2) {
                     NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::TimedOut))
@@ -250,7 +257,7 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Cancels the request, because the caller's time is up. A convert that had been granted stays.
+    /// Cancels the request after the caller's deadline has passed. A conversion that was already granted is kept.
     pub(crate) async fn cancel_after_timeout(&self, request: Request) -> Result<AcquireOutcome, Error> {
         let sent = request.first_sent_at();
         let cancelled = request
@@ -261,7 +268,7 @@ impl<'a> AcquireCall<'a> {
             (CancelOutcome::AlreadyConverted(token), Some(lock)) => {
                 let grant = GrantInfo { name: lock.name.clone(), mode: lock.mode, token };
                 let deadline = sent.unwrap_or_else(|| self.inner.clock.now());
-                // The cancel does not tell what is left of the lease.
+                // The cancel response does not include the lease or its remaining TTL.
                 let lease = LeaseId(String::new());
                 Ok(AcquireOutcome::Acquired(Acquired::new(vec![grant], lease, Duration::ZERO, deadline)))
             }
@@ -269,7 +276,7 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Returns a grant with a deadline that the caller can count on. If need be, it renews the lease first
+    /// Returns the grant with a local deadline that the caller can rely on, renewing the lease first if necessary
     /// (RULES.md, M50).
     pub(crate) async fn confirm_grant(
         &self,
@@ -286,8 +293,8 @@ impl<'a> AcquireCall<'a> {
         let mut ttl = Duration::from_millis(granted.ttl_ms);
         let sent = request.first_sent_at().unwrap_or_else(|| inner.clock.now());
         let mut deadline = sent.after(inner.options.minus_drift(ttl));
-        // A grant that ended a wait has no deadline that counts from a send. One whose answer was slow may have too
-        // little left.
+        // For a grant that ended a wait, no deadline can be derived from the send time. A grant whose response was slow
+        // may have too little TTL left.
         let needs_renewal = match self.spec.lease {
             LeaseSpec::OwnLease { ttl_ms } => inner.time_until(deadline) < Duration::from_millis(ttl_ms) / 2,
             LeaseSpec::Session(_) | LeaseSpec::Convert(_) => false,
@@ -308,7 +315,8 @@ impl<'a> AcquireCall<'a> {
     }
 }
 
-/// The error of an acquire that was granted, and whose renewal failed. The grant is cancelled in the background.
+/// Returns the error for an acquire that was granted but could not be renewed. The grant is cancelled in the
+/// background.
 fn confirmation_error(error: Error) -> Error {
     match error {
         Error::Closed => error,
@@ -316,7 +324,8 @@ fn confirmation_error(error: Error) -> Error {
     }
 }
 
-/// The error of an acquire whose follow-up request failed. A node's message describes only that request.
+/// Returns the error for an acquire whose follow-up request failed. The node's message is omitted, because it describes
+/// only the follow-up request.
 fn follow_up_error(step: &str, error: &Error) -> Error {
     let message = match error {
         Error::Refused { reason, .. } => format!("{step} ({reason})"),

@@ -1,4 +1,4 @@
-//! Acquires locks: it asks under new request ids until there is an answer that the caller can count on.
+//! The acquire loop, which retries under new request ids until it has a result that the caller can rely on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use crate::lease::in_flight_releases::any_holder_has_token;
 use crate::lease::inner::Inner;
 use crate::runtime::with_timeout;
 
-/// How long to wait until locks and requests that were dropped are given back. Only after that, a deadlock or a held
-/// lock is believed.
+/// How long to wait for dropped guards to be released and dropped requests to be cancelled. A deadlock or held result
+/// that they may have caused is returned only after this wait.
 const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Returns when the caller gives up, counted from now.
+/// Returns the deadline of a wait that starts now, if it has one.
 pub(crate) fn deadline_for_wait(inner: &Inner, wait: Wait) -> Option<Moment> {
     match wait {
         Wait::For(duration) => Some(inner.clock.now().after(duration)),
@@ -24,8 +24,8 @@ pub(crate) fn deadline_for_wait(inner: &Inner, wait: Wait) -> Option<Moment> {
     }
 }
 
-/// Waits for this client's pending background releases of the locks in `spec`. This is not queueing, so `call_timeout`
-/// limits it, and not the caller's wait.
+/// Waits for this client's pending background releases of the locks in `spec`. This is not queueing, so it is limited
+/// by `call_timeout` rather than by the caller's wait.
 async fn wait_for_background_releases(inner: &Inner, spec: &AcquireSpec) -> Result<(), Error> {
     let Some(released) = inner.background_releases.completion(&spec.locks) else { return Ok(()) };
     let timeout = inner.options.call_timeout;
@@ -37,8 +37,8 @@ async fn wait_for_background_releases(inner: &Inner, spec: &AcquireSpec) -> Resu
     })
 }
 
-/// Acquires `spec`. If a grant has ended before it could be used, it asks again under a new id. `fate` tells what
-/// becomes of a convert whose future is dropped.
+/// Acquires `spec`, retrying under a new request id if a grant ends before it can be used. `cancel_tx` reports the
+/// outcome of a conversion whose future is dropped.
 pub(crate) async fn execute_acquire(
     inner: &Arc<Inner>,
     spec: &AcquireSpec,
@@ -50,15 +50,15 @@ pub(crate) async fn execute_acquire(
     let mut call = AcquireCall::new(inner, spec, wait, wait_deadline);
     let mut retried = false;
     loop {
-        // A wait or guard that the same task has just dropped may still stand in the tables of the cluster. Then the
-        // task would wait for itself.
+        // A wait or guard that this task has just dropped may still be present in the cluster's state, so the task
+        // would appear to wait for itself.
         let may_self_deadlock = !retried && !spec.actor.is_empty() && inner.spawner.has_tracked_tasks();
         let releasing = if retried { BTreeSet::new() } else { inner.in_flight_releases.snapshot() };
         let mut request = Request::new(inner, spec, cancel_tx.cloned())?;
         let request_outcome = match call.send_with_retries(&mut request).await {
             Ok(request_outcome) => request_outcome,
             Err(error) => {
-                // If nothing can have happened, there is nothing to cancel.
+                // If no attempt can have taken effect, there is nothing to cancel.
                 if !call.is_outcome_unknown() {
                     request.complete();
                 }
@@ -78,7 +78,7 @@ pub(crate) async fn execute_acquire(
             }
         };
         match outcome {
-            // The grant ended before it could be used. A new id asks for a new one.
+            // The grant ended before it could be used. Retry under a new request id.
             AcquireOutcome::Ended(_) if !matches!(spec.lease, LeaseSpec::Convert(_)) => {}
             AcquireOutcome::Deadlock(_) if may_self_deadlock => {
                 retried = true;
@@ -86,11 +86,11 @@ pub(crate) async fn execute_acquire(
                     wait_deadline.map_or(CLEANUP_WAIT_MAX, |end| end.since(inner.clock.now()).min(CLEANUP_WAIT_MAX));
                 with_timeout(remaining, inner.spawner.wait_for_tracked_tasks()).await;
                 if wait_deadline.is_some_and(|end| inner.clock.now() >= end) {
-                    // There is no time to ask again, and the cycle may have been the dropped wait alone.
+                    // There is no time left to retry, and the cycle may have been caused only by the dropped wait.
                     return Ok(AcquireOutcome::TimedOut);
                 }
             }
-            // A guard that was dropped before still holds it: its release was sent after this request.
+            // The holder is one of this client's dropped guards, and this request overtook its release.
             AcquireOutcome::Held(held) if any_holder_has_token(&held.holders, &releasing) => {
                 retried = true;
                 with_timeout(CLEANUP_WAIT_MAX, inner.in_flight_releases.wait_until_released(&held.holders)).await;

@@ -1,7 +1,7 @@
-//! How the client asks for locks: all sends of a request have one id, and a request that is dropped is cancelled.
+//! Lock acquisition. All attempts of a request share one request id, and a dropped request is cancelled.
 //!
-//! This folder turns a request into a `Hold`, which every guard is made of. It may use `lease`, `wire` and the small
-//! modules next to the folders.
+//! This module turns a request into a `GuardCore`, which every guard wraps. It may depend on `lease`, `wire` and the
+//! small top-level modules.
 
 pub(crate) mod builder;
 pub(crate) mod call;

@@ -1,4 +1,4 @@
-//! One acquire request: its id, its attempts, and its cancel if the caller has gone.
+//! One acquire request: its id, its attempts, and its cancellation if the caller drops it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::runtime::{sleep, with_timeout};
 use crate::types::{Acquired, HeldInfo};
 use crate::wire::backoff::Backoff;
 
-/// What to acquire.
+/// The parameters of an acquire request.
 #[derive(Debug, Clone)]
 pub(crate) struct AcquireSpec {
     pub(crate) namespace: String,
@@ -28,18 +28,19 @@ pub(crate) struct AcquireSpec {
     pub(crate) actor: String,
     pub(crate) lock_delay_ms: u64,
     pub(crate) value: Vec<u8>,
-    /// The lease or session that the grants hang on, if it can outlive this request.
+    /// The lease or session that the grants are attached to, if it can outlive this request.
     pub(crate) parent_lease: Option<ParentLease>,
 }
 
-/// What the grants are to hang on.
+/// The lease that a request attaches its grants to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseSpec {
-    /// A lease of their own.
-    OwnLease { ttl_ms: u64 },
-    /// A session.
+    /// A new, dedicated lease.
+    OwnLease {
+        ttl_ms: u64,
+    },
     Session(SessionId),
-    /// The lease of the grant that is converted.
+    /// The lease of the grant being converted.
     Convert(Token),
 }
 
@@ -61,41 +62,39 @@ pub enum Wait {
     Forever,
 }
 
-/// The outcome of an acquire.
 #[derive(Debug)]
 pub(crate) enum AcquireOutcome {
     Acquired(Acquired),
     Held(HeldInfo),
     TimedOut,
     Deadlock(Deadlock),
-    /// Only for a convert: the grant that was to be converted has ended, or the one that replaced it.
+    /// Either the grant to be converted or its replacement has ended. Returned to the caller only for a conversion.
     Ended(v1::LossReason),
 }
 
-/// The outcome of a cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CancelOutcome {
-    /// Nothing is left of the request.
+    /// The request was cancelled, and any grant was released.
     Withdrawn,
-    /// The request was a convert that had been granted. It stays, and the lock is held under this token now.
+    /// The request was a conversion that had already been granted. The conversion is kept, and the lock is now held
+    /// under this token.
     AlreadyConverted(Token),
 }
 
-/// The state of a convert whose caller has gone. Its lock is held in any case, but the token depends on this.
+/// The state of a conversion whose future was dropped. The lock stays held in every case, but its token depends on the
+/// outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CancelState {
-    /// Nothing is under way.
+    /// No cancellation is in flight.
     Idle,
-    /// It is being cancelled.
     Cancelling,
-    /// It was cancelled.
     Cancelled(CancelOutcome),
 }
 
-/// Tells the fate of a convert whose request was dropped. The cancel is repeated while there is a receiver.
+/// Publishes the state of a dropped conversion. The cancellation is retried as long as there is a receiver.
 pub(crate) type CancelStateSender = Arc<watch::Sender<CancelState>>;
 
-/// A request id in use. If it is dropped before it is settled, it cancels what the request did or may still do.
+/// An allocated request id. Dropping it before it is completed cancels the request, including any grant.
 #[derive(Debug)]
 pub(crate) struct Request {
     inner: Arc<Inner>,
@@ -125,7 +124,7 @@ impl Request {
         })
     }
 
-    /// Returns the next send of this id. It counts the attempt, and notes the time of the first one.
+    /// Builds the next attempt. Increments the attempt number, and records the time of the first attempt.
     pub(crate) fn next_attempt(&mut self, spec: &AcquireSpec, wait_ms: Option<u64>) -> Operation {
         self.attempt = self.attempt.saturating_add(1);
         self.first_sent_at.get_or_insert(self.inner.clock.now());
@@ -152,18 +151,19 @@ impl Request {
         })
     }
 
-    /// Returns when the id was first sent. A lease of its own counts from then (RULES.md, M49).
+    /// Returns the time of the first attempt. The deadline of a dedicated lease is measured from this time (RULES.md,
+    /// M49).
     pub(crate) fn first_sent_at(&self) -> Option<Moment> {
         self.first_sent_at
     }
 
-    /// Notes that the outcome is known and wanted, so there is nothing to cancel.
+    /// Marks the outcome as known and accepted, so that dropping the request does not cancel it.
     pub(crate) fn complete(mut self) {
         self.completed = true;
     }
 
-    /// Leaves the queue, or gives up a grant that was faster than the cancel. After an error, this goes on in the
-    /// background.
+    /// Removes the request from the queue, or releases a grant that won the race with the cancellation. After an error,
+    /// the cancellation continues in the background.
     pub(crate) async fn cancel(mut self, timeout: Duration) -> Result<CancelOutcome, Error> {
         let deadline = self.inner.clock.now().after(timeout);
         let cancelled = send_cancel(&self.inner, self.counter, self.attempt, deadline).await?;
@@ -197,7 +197,7 @@ impl Drop for Request {
                         Err(error) => {
                             let has_subscriber =
                                 cancel_tx.as_ref().is_some_and(|cancel_tx| cancel_tx.receiver_count() > 0);
-                            // A grant that no client knows of would last as long as its session.
+                            // An orphaned grant would stay held for as long as its session lives.
                             let lease_may_be_alive = parent_lease
                                 .as_ref()
                                 .is_some_and(|parent_lease| parent_lease.may_be_alive(&inner.clock));
@@ -215,8 +215,8 @@ impl Drop for Request {
                 }
             };
             with_timeout(CLEANUP_TOTAL_TIMEOUT, retry_loop).await;
-            // From now on, the cluster refuses sends of this id that are still under way, because the mark has moved
-            // past it.
+            // Once the low-water mark has moved past this id, the cluster rejects any of its attempts that are still in
+            // flight.
             inner.request_ids.mark_answered(counter);
         });
     }

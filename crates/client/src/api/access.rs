@@ -1,4 +1,4 @@
-//! Who may use the cluster, and what for. All of this needs the secret of the cluster.
+//! Access control administration. All calls require the cluster secret.
 
 use leasehold_proto::v1::access_service_client::AccessServiceClient;
 use leasehold_proto::v1::change_access_request::Change;

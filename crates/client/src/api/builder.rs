@@ -49,7 +49,7 @@ pub struct LockBuilder<M = Exclusive, L = InSession> {
 }
 
 impl LockBuilder {
-    /// `draft` names one lock.
+    /// `builder` must contain exactly one lock.
     pub(crate) fn new(builder: AcquireBuilder) -> Self {
         Self { builder, kind: PhantomData }
     }
@@ -75,8 +75,8 @@ impl<M> LockBuilder<M, InSession> {
         LockBuilder { builder: self.builder, kind: PhantomData }
     }
 
-    /// Identifies the requesting task within the session. The cluster reports deadlocks to named tasks, whether among
-    /// themselves or with other clients.
+    /// Identifies the requesting task within the session. The cluster detects deadlocks for named tasks, both among
+    /// themselves and with other clients.
     pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
         self.builder.spec.actor = actor.into().name().to_owned();
         self

@@ -1,5 +1,5 @@
-//! Operations on locks, leases and sessions by name, token or id. Guards do some of them by themselves, others are for
-//! tools.
+//! Low-level operations on locks, leases and sessions by name, token or id. Guards perform some of these automatically;
+//! the others are meant for tools.
 
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use crate::mode::{LockMode, LockSpec};
 use crate::types::{Acquisition, Convert, LeaseClosed, Released, ReleasedLock, Renewed, ValueSet};
 use crate::wire::call::ceil_millis;
 
-/// The number of entries on one page of a list.
 const PAGE_SIZE: u32 = 1_000;
 
 impl Client {
@@ -57,7 +56,7 @@ impl Client {
         })
     }
 
-    /// Ends a lease or session, with all grants and waits under it.
+    /// Closes a lease or session, ending all its grants and waits.
     pub async fn close_lease(&self, lease: &LeaseId) -> Result<LeaseClosed, Error> {
         self.inner().close_lease(lease, self.call_deadline()).await
     }
@@ -103,7 +102,8 @@ impl Client {
         if let Acquisition::Acquired(acquired) = &mut acquisition
             && acquired.lease.as_str().is_empty()
         {
-            // The grant came when the client had given up. The answer that named its lease was lost.
+            // The conversion was granted after the client had timed out, and the response that contained its lease was
+            // lost.
             let sent = self.inner().clock.now();
             let lock = self.get(name).await?;
             let holder = lock.holders.iter().find(|holder| Token(holder.token) == acquired.token);

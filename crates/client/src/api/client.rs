@@ -1,4 +1,4 @@
-//! The client that programs hold.
+//! The `Client` handle, the entry point of the API.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -44,7 +44,7 @@ impl Client {
         options.validate()?;
         let timeout = options.call_timeout;
         let inner = Inner::new(Connection::start(options));
-        // One attempt may take all of `bound`. With a little more time the error can name its cause.
+        // A single attempt may use the whole timeout. Wait slightly longer, so that the error can include its cause.
         if inner.endpoints.wait_for_stream(None, timeout.saturating_add(Duration::from_millis(50))).await.is_none() {
             let advice = if inner.options.has_default_endpoints() {
                 ": start a node with `leasehold dev`, or set LEASEHOLD_ENDPOINTS"
@@ -116,7 +116,8 @@ impl Client {
         Ok(Session::new(self.shared.clone(), core))
     }
 
-    /// Renews a session that another client opened. Dropping the last handle here does not close it.
+    /// Attaches to a session that another client opened, and renews it. Dropping the last handle in this client does
+    /// not close the session.
     pub async fn attach_session(&self, id: SessionId) -> Result<Session, Error> {
         let attaching = async {
             let core = SessionCore::attach(self.inner(), id).await?;
@@ -165,17 +166,17 @@ impl Client {
         Watch::new(WatchFeed::new(self.inner().connection.clone(), namespace, target.to_wire(), after))
     }
 
-    /// Waits up to `bound` for background releases and cancellations to be acknowledged, and returns whether they were.
-    /// Call it before the process exits.
+    /// Waits up to `timeout` for background releases and cancellations to be acknowledged, and returns whether they
+    /// were. Call it before the process exits.
     pub async fn settle(&self, timeout: Duration) -> bool {
         with_timeout(timeout, self.inner().spawner.wait_for_tracked_tasks()).await.is_some()
     }
 
     /// Shuts the client down gracefully and releases all its locks. Returns whether everything was acknowledged within
-    /// `bound`.
+    /// `timeout`.
     ///
-    /// It closes the sessions that it opened and the leases of locks that have their own, and releases the locks that
-    /// it holds under other clients' sessions. It then waits for background work, and closes.
+    /// The client closes the sessions that it opened and all per-lock leases, and releases the locks that it holds
+    /// under other clients' sessions. It then waits for background work, and closes.
     ///
     /// Every guard is lost ([`Loss::Closed`](crate::Loss::Closed)) before its lock is released.
     pub async fn shutdown(&self, timeout: Duration) -> bool {

@@ -1,4 +1,4 @@
-//! The state of the cluster, its format level, its limits, its leader and its nodes.
+//! Cluster administration: status, format level, limits, leadership and membership.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::runtime::with_timeout;
 use crate::wire::attempts::{AttemptTracker, Rejection};
 use crate::wire::transport;
 
-/// How long to wait for an answer that names a leader, once a node has answered that knows none.
+/// How long to wait for a response that reports a leader, after one node has responded without one.
 const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// A backup with 10,000 namespaces that have all limits of their own takes some 5 MB.
+/// A backup of 10,000 namespaces that each override every limit is about 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
 /// Returns the cluster status. Queries all endpoints concurrently, and uses the first response that reports a leader,
@@ -64,7 +64,7 @@ pub async fn raise_level(options: &ClientOptions, level: Option<u32>) -> Result<
 /// caught up. Endpoints are tried in turn until one responds.
 pub async fn transfer_leader(options: &ClientOptions, node: Option<u64>) -> Result<TransferLeaderResponse, Error> {
     let request = TransferLeaderRequest { node: node.unwrap_or(0) };
-    // Without a node, a second transfer would go to a third one.
+    // Without an explicit target, a retry would transfer leadership again, to a third node.
     let kind = if node.is_some() { CallKind::Idempotent } else { CallKind::AtMostOnce };
     call_cluster_service(options, kind, |mut client| async move { client.transfer_leader(request).await }).await
 }
@@ -113,7 +113,7 @@ pub async fn set_limits(
     .await
 }
 
-/// Decides what follows an attempt whose outcome is unknown.
+/// Determines whether a call is retried after an attempt with an unknown outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallKind {
     Read,
@@ -134,7 +134,7 @@ where
     call_with_failover(options, kind, |channel| call(ClusterServiceClient::new(channel))).await
 }
 
-/// Asks one endpoint after the other, until one answers.
+/// Tries the endpoints in order until one responds.
 pub(super) async fn call_with_failover<T, F>(
     options: &ClientOptions,
     kind: CallKind,
@@ -165,7 +165,7 @@ where
                 None
             }
             Code::InvalidArgument | Code::OutOfRange => {
-                // The message begins with the field.
+                // The message starts with the field name.
                 let field = message.split(": ").next().unwrap_or_default().to_owned();
                 Some(Error::InvalidArgument { field, message })
             }

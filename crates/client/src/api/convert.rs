@@ -1,8 +1,8 @@
 //! Upgrade and downgrade: a new grant replaces the old one, and the lock stays held.
 //!
-//! A conversion is cancelled when its future is dropped. The lock then stays held under the old token, or under the new
-//! one if the grant was faster than the cancel. Until the client knows which, it neither uses the lock nor gives it
-//! back.
+//! Dropping the future of a conversion cancels it. The lock then stays held under the old token, or under the new one
+//! if the grant won the race with the cancellation. Until the outcome is known, the client neither uses nor releases
+//! the lock.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub enum UpgradeFailure {
 pub struct NotUpgraded {
     /// The lock, which is still shared. It has a new token if a late upgrade had to be undone.
     pub guard: Guard<Shared>,
-    /// Why it was not upgraded.
+    /// The reason why the upgrade failed.
     pub why: UpgradeFailure,
 }
 
@@ -55,7 +55,7 @@ pub struct NotUpgraded {
 pub struct NotDowngraded {
     /// The lock, which is still exclusive, or lost.
     pub guard: Guard<Exclusive>,
-    /// Why it was not downgraded.
+    /// The reason why the downgrade failed.
     pub error: Error,
 }
 
@@ -105,14 +105,14 @@ impl Upgrade {
             let exclusive = self.conversion.complete(token)?;
             return match downgrade(Guard::new(exclusive)).await {
                 Ok(shared) => Some(shared),
-                // The lock is lost, and its guard says why. How it was held does not matter any more.
+                // The lock is lost, so its mode no longer matters. The guard reports the reason.
                 Err(NotDowngraded { guard, .. }) => Some(Guard::new(guard.into_core())),
             };
         }
         self.conversion.take_core().map(Guard::new)
     }
 
-    /// Makes one attempt. If that fails, the shared lock comes back.
+    /// Makes one attempt, and returns the shared guard if it fails.
     pub(crate) async fn finish(mut self, wait: Wait) -> Result<Guard<Exclusive>, NotUpgraded> {
         let why = match self.attempt(wait).await {
             Ok(exclusive) => return Ok(exclusive),
@@ -125,7 +125,7 @@ impl Upgrade {
     }
 }
 
-/// Repeats the downgrade until it is answered or the lock is lost.
+/// Retries the downgrade until it gets a response or the lock is lost.
 pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, NotDowngraded> {
     let mut conversion = Conversion::new(guard.into_core(), LockMode::Shared);
     let mut backoff = Backoff::new();
@@ -148,16 +148,16 @@ pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, 
     }
 }
 
-/// A lock on its way from one grant to another.
+/// A lock that is being converted from one grant to another.
 #[derive(Debug)]
 struct Conversion {
-    /// `None` once the conversion has succeeded, or the lock was taken back.
+    /// `None` once the conversion has succeeded or `take_core` has been called.
     core: Option<GuardCore>,
     target_mode: LockMode,
     cancel_tx: CancelStateSender,
-    /// While this receiver is there, cancels are repeated.
+    /// Cancellations are retried as long as this receiver exists.
     cancel_rx: watch::Receiver<CancelState>,
-    /// There from the first attempt on. It keeps the conversion of the grant from being taken for a loss.
+    /// Set from the first attempt on. Prevents the conversion event from being treated as a loss of the grant.
     in_flight: Option<InFlightRequest>,
 }
 
@@ -217,7 +217,7 @@ impl Conversion {
             owner: String::new(),
             metadata: String::new(),
             lease: LeaseSpec::Convert(grant.token),
-            // A convert keeps the actor of its grant.
+            // A conversion inherits the actor of its grant.
             actor: String::new(),
             lock_delay_ms: 0,
             value: Vec::new(),
@@ -230,22 +230,23 @@ impl Conversion {
         let core = self.core.take()?;
         let name = core.grants.first().name.clone();
         let converted = core.into_converted(GrantInfo { name, mode: self.target_mode, token });
-        // Only now that the new grant is watched: the news of its end may have come before.
+        // Clear this only after the new grant is tracked, because the event that ends it may already have arrived.
         self.in_flight = None;
         self.cancel_tx.send_replace(CancelState::Idle);
         Some(converted)
     }
 
-    /// Notes that the cluster has ended the grant.
+    /// Records that the cluster has ended the grant.
     fn record_loss(&self, reason: v1::LossReason) -> UpgradeFailure {
         let loss = Loss::Ended { reason: known_reason(reason), note: String::new() };
         let Some(core) = &self.core else { return UpgradeFailure::Lost(loss) };
         core.grants.mark_lost(core.grants.first().token, loss.clone());
-        // The watch may have said more about it.
+        // The watch may already have reported the loss in more detail.
         UpgradeFailure::Lost(core.loss().unwrap_or(loss))
     }
 
-    /// Waits until no request is under way. Returns the token if one of them has converted the lock.
+    /// Waits until no cancellation is in flight. Returns the new token if the cancelled attempt had already converted
+    /// the lock.
     async fn wait_for_pending_cancel(&mut self) -> Option<Token> {
         let core = self.core.as_ref()?;
         let mut state = self.cancel_rx.clone();
@@ -266,13 +267,13 @@ impl Conversion {
         }
     }
 
-    /// Returns the lock as it is held. No request may be under way, unless the lock is lost.
+    /// Returns the lock under its current grant. No request may be in flight, unless the lock is lost.
     fn take_core(&mut self) -> Option<GuardCore> {
         let (core, in_flight) = (self.core.take()?, self.in_flight.take());
         let cancel_state = *self.cancel_tx.borrow();
         if !matches!(cancel_state, CancelState::Idle | CancelState::Cancelled(CancelOutcome::Withdrawn)) {
-            // The lock is lost here. The cluster may have converted it all the same, while another client keeps its
-            // session alive.
+            // The lock is lost locally, but the cluster may still have converted it if another client keeps the session
+            // alive.
             let (inner, namespace) = (core.inner.clone(), core.namespace.clone());
             let (mut grant, parent_lease, mut cancel_state) =
                 (core.grants.first().clone(), core.parent_lease(), self.cancel_rx.clone());
@@ -288,7 +289,7 @@ impl Conversion {
     }
 }
 
-/// Waits until a request that is being cancelled is over. Returns the token if it has converted the lock all the same.
+/// Waits for a pending cancellation to finish. Returns the new token if the conversion had already been granted.
 async fn wait_for_late_conversion(
     state: &mut watch::Receiver<CancelState>,
     parent_lease: &ParentLease,
@@ -310,7 +311,7 @@ impl Drop for Conversion {
             return;
         }
         let Some(mut core) = self.core.take() else { return };
-        // The caller wants the lock given back, whichever token it is held under.
+        // The lock must be released, whichever token it ends up being held under.
         core.detach();
         let (inner, mut cancel_rx, in_flight) = (core.inner.clone(), self.cancel_rx.clone(), self.in_flight.take());
         inner.spawner.clone().spawn_tracked(async move {

@@ -1,4 +1,4 @@
-//! Leader election: the holder of a lock leads, and others can read its token and its value.
+//! Leader election: the holder of a lock is the leader, and other clients can read its token and value.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::ids::{LeaseId, Token};
 use crate::loss::Loss;
 use crate::types::{Released, ValueSet};
 
-/// How often to try to replace a value that another process with the same token changes at the same time.
+/// The maximum number of attempts to replace a value that another process with the same token is changing concurrently.
 const PROCLAIM_ATTEMPTS_MAX: u32 = 8;
 
 /// An election; see [`Client::election`]. Candidates queue for the lock of the same name, so they become leader in
@@ -36,7 +36,7 @@ pub struct Election {
     name: String,
 }
 
-/// The leader of an election, as others see it.
+/// The leader of an election, as seen by other clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
     /// The leader's fencing token. It is greater than that of every previous leader.
@@ -54,7 +54,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Finds the leader among the holders of a lock.
+    /// Returns the exclusive holder of the lock, if any.
     pub(crate) fn from_lock(lock: v1::LockInfo) -> Option<Self> {
         let holder = lock.holders.into_iter().find(|holder| holder.mode() == v1::Mode::Exclusive)?;
         let v1::Holder { token, owner, lease, metadata, value, version, .. } = holder;
@@ -180,8 +180,8 @@ impl Leadership {
                     self.value = value;
                     return Ok(());
                 }
-                // Most likely, an earlier call set this version, and its future was dropped. The value of this call is
-                // newer.
+                // Most likely, this version was set by an earlier call whose future was dropped. This call's value is
+                // newer, so retry.
                 ValueSet::Conflict { version } => self.version = version,
                 ValueSet::NotHeld { reason } => return Err(Error::NotHeld { reason }),
             }

@@ -1,4 +1,4 @@
-//! The builder for several locks at once.
+//! The builder for acquiring several locks atomically.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,6 +1,7 @@
-//! What programs use: the client, its builders and guards, sessions, elections and watches.
+//! The public API: the client, its builders and guards, sessions, elections and watches.
 //!
-//! The types here are thin, and `lib.rs` exports them. This folder may use all others, and none of them uses it.
+//! The types here are thin wrappers, re-exported by `lib.rs`. This module may depend on all others, but `acquire`,
+//! `lease` and `wire` must not depend on it.
 
 pub(crate) mod access;
 pub(crate) mod builder;

@@ -1,4 +1,4 @@
-//! The leaders of an election, one after the other.
+//! A stream of the successive leaders of an election.
 
 use std::fmt;
 use std::pin::Pin;
@@ -40,8 +40,8 @@ impl Observe {
         Self { leaders: leaders.boxed() }
     }
 
-    /// Returns the next leader, or the same leader's next value, and `None` after an error. Dropping the future loses
-    /// nothing.
+    /// Returns the next leader, or the same leader's next value. Returns `None` after an error. This method is cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<Result<Leader, Error>> {
         self.leaders.next().await
     }
@@ -61,13 +61,13 @@ impl fmt::Debug for Observe {
     }
 }
 
-/// Reads who leads whenever an event of the lock may have changed it.
+/// Reads the current leader after every lock event that may have changed it.
 struct LeaderWatch {
     feed: WatchFeed,
     name: String,
-    /// The token and version that were returned last.
+    /// The token and version of the most recently returned leader.
     last_reported: Option<(u64, u64)>,
-    /// Whether something has happened since the last read.
+    /// Whether a relevant event has arrived since the last read.
     needs_read: bool,
 }
 
@@ -79,7 +79,7 @@ impl LeaderWatch {
                 let item = self.feed.next().await?;
                 self.needs_read = may_affect_leader(&item);
             }
-            // The same read also sees what these events tell.
+            // Discard the buffered events, because the read below already reflects them.
             self.feed.drain_buffered().for_each(drop);
             match inner.get(&inner.options.namespace, &self.name).await {
                 Ok(lock) => {
@@ -104,7 +104,7 @@ impl LeaderWatch {
     }
 }
 
-/// Returns whether there may be another leader now, or another value.
+/// Returns whether the item may indicate a new leader or a new value.
 fn may_affect_leader(item: &WatchItem) -> bool {
     match item {
         WatchItem::Started { .. } | WatchItem::Gap { .. } => true,

@@ -1,4 +1,4 @@
-//! Acquires without a guard, for command lines and gateways: they hand the token on and forget it.
+//! Acquires without a guard, for command-line tools and gateways that pass the token on and do not track the lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +83,7 @@ impl RawAcquire {
     }
 }
 
-/// Acquires, and returns the outcome as it is.
+/// Acquires the locks and returns the outcome without creating a guard.
 pub(crate) async fn acquire_raw(inner: &Arc<Inner>, spec: &AcquireSpec, wait: Wait) -> Result<Acquisition, Error> {
     let wait_deadline = deadline_for_wait(inner, wait);
     match execute_acquire(inner, spec, wait, wait_deadline, None).await? {

@@ -1,4 +1,4 @@
-//! Locks that their holder within this process can take again.
+//! Reentrant locks, which their holder in this process can acquire again.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -89,7 +89,7 @@ impl ReentrantLock {
         if let Some(held) = try_reenter(&slot) {
             return Ok(Some(held));
         }
-        // The wait for another task of the same actor may have used up the time. The cluster is asked all the same.
+        // Waiting for another task of the same actor may have used up the timeout. Send the request anyway.
         let remaining = inner.time_until(deadline).max(Duration::from_millis(1));
         let acquired = self.builder(holder).acquire_timeout(remaining).await?;
         Ok(acquired.map(|guard| self.store_guard(&entry, &mut slot, guard)))
@@ -116,7 +116,7 @@ impl fmt::Debug for ReentrantLock {
     }
 }
 
-/// Returns the lock once more if this actor holds it and has not lost it.
+/// Returns another guard if the actor still holds the lock.
 fn try_reenter(slot: &Weak<SharedGuard>) -> Option<ReentrantGuard> {
     let shared = slot.upgrade()?;
     let guard = ReentrantGuard { shared };
@@ -185,10 +185,10 @@ struct EntryKey {
     holder: Actor,
 }
 
-/// The task of an actor that asks the cluster has this locked.
+/// The actor's current guard, if any. A task holds this mutex while it requests the lock from the cluster.
 type GuardSlot = tokio::sync::Mutex<Weak<SharedGuard>>;
 
-/// The re-entrant locks that actors hold or ask for.
+/// The reentrant locks that actors currently hold or are requesting.
 #[derive(Default)]
 pub(crate) struct ReentrantLockTable(Mutex<HashMap<EntryKey, (usize, Arc<GuardSlot>)>>);
 
@@ -201,7 +201,7 @@ impl ReentrantLockTable {
     }
 }
 
-/// Keeps an entry in the table.
+/// A counted reference that keeps an entry in the table.
 struct EntryRef {
     slot: Arc<GuardSlot>,
     key: EntryKey,

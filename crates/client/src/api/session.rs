@@ -1,4 +1,4 @@
-//! Sessions: one renewal for many locks, which live and end together.
+//! Sessions, which let many locks share one renewal and one lifetime.
 
 use std::fmt;
 use std::sync::Arc;
@@ -77,18 +77,18 @@ impl Session {
         if self.is_alive() { self.core.inner.time_until(self.core.lease().deadline()) } else { Duration::ZERO }
     }
 
-    /// Returns why it was lost, if it was.
+    /// Returns why the session was lost, if it was.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.core.loss()
     }
 
-    /// Waits until it is lost, and returns the reason.
+    /// Waits until the session is lost, and returns the reason.
     pub async fn lost(&self) -> Loss {
         self.core.wait_until_lost().await
     }
 
-    /// Waits until at most `margin` is left, or it is lost.
+    /// Waits until at most `margin` is left, or the session is lost.
     pub async fn left_at_most(&self, margin: Duration) {
         wait_until_remaining_at_most(margin, self.core.lease().loss_token(), || self.deadline_left()).await;
     }

@@ -43,7 +43,7 @@ impl WatchTarget {
 /// was read. Otherwise the reader gets a [`WatchItem::Gap`].
 #[must_use = "a watch yields nothing unless polled"]
 pub struct Watch {
-    /// Each item comes with the revision that is complete with it, if there is one.
+    /// Each item is paired with its revision if it is the last item of that revision.
     items: BoxStream<'static, Result<(WatchItem, Option<Revision>), Error>>,
     revision: Option<Revision>,
 }
@@ -63,7 +63,7 @@ impl Watch {
         Self { items: items.boxed(), revision: None }
     }
 
-    /// Returns the next item, and `None` after an error. Dropping the future loses nothing.
+    /// Returns the next item, or `None` after an error. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<WatchItem, Error>> {
         StreamExt::next(self).await
     }

@@ -9,10 +9,10 @@ use tokio_util::sync::CancellationToken;
 use crate::ids::Token;
 use crate::mode::{GrantInfo, LockSpec};
 
-/// The pending releases by lock name and fencing token. Each value is cancelled when its release is confirmed or
-/// abandoned.
+/// The pending releases, keyed by lock name and fencing token. Each `CancellationToken` is cancelled when its release
+/// is confirmed or abandoned.
 ///
-/// The map needs no limit: each entry stems from a successful acquire, so it stops growing when the cluster stalls.
+/// The map needs no size limit: each entry requires a successful acquire, so it stops growing when the cluster stalls.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BackgroundReleases(Arc<Mutex<BTreeMap<(String, Token), CancellationToken>>>);
 
@@ -24,8 +24,8 @@ impl BackgroundReleases {
         PendingRelease { releases: self.clone(), keys }
     }
 
-    /// Returns a future for the end of the releases of these locks that are pending now, or `None` if there is none.
-    /// Later releases do not count, so that the other holders of a shared lock cannot starve the caller.
+    /// Returns a future that completes when the currently pending releases of these locks have finished, or `None` if
+    /// there are none. Later releases are ignored, so that the other holders of a shared lock cannot starve the caller.
     pub(crate) fn completion(&self, locks: &[LockSpec]) -> Option<impl Future<Output = ()> + use<>> {
         let pending = self.0.lock();
         if pending.is_empty() {
@@ -45,7 +45,7 @@ impl BackgroundReleases {
     }
 }
 
-/// Unblocks the acquires that wait for a release when it is dropped.
+/// A guard for a pending release. Dropping it unblocks the acquires that are waiting for the release.
 #[derive(Debug)]
 pub(crate) struct PendingRelease {
     releases: BackgroundReleases,

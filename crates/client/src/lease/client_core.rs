@@ -1,4 +1,4 @@
-//! What all clones of a client share: the connection to the cluster, and the sessions that hang on it.
+//! State shared by all clones of a client: the connection to the cluster, and the sessions.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -8,13 +8,14 @@ use parking_lot::Mutex;
 use crate::lease::inner::Inner;
 use crate::lease::session::{DefaultSession, SessionCore};
 
-/// Guards do not keep it alive. So the default session can be closed with the last clone of the client.
+/// The state behind a `Client`. Guards do not keep it alive, so the default session can be closed when the last clone
+/// of the client is dropped.
 pub(crate) struct ClientCore {
     pub(crate) inner: Arc<Inner>,
     pub(crate) default_session: DefaultSession,
-    /// Sessions that this client opened. A shutdown closes them.
+    /// Sessions that this client opened. They are closed on shutdown.
     opened_sessions: Mutex<Vec<Weak<SessionCore>>>,
-    /// Sessions that another client opened. A shutdown only leaves them.
+    /// Sessions that another client opened. On shutdown, this client only detaches from them.
     attached_sessions: Mutex<Vec<Weak<SessionCore>>>,
 }
 

@@ -1,4 +1,4 @@
-//! What every guard is made of: granted locks, and how they are given back.
+//! The core of every guard: the granted locks, and the logic to release them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +18,21 @@ use crate::mode::GrantInfo;
 use crate::runtime::with_timeout;
 use crate::types::{Acquired, ReleasedLock};
 
-/// The locks are kept alive until this is released, dropped or lost.
+/// A set of held locks, which are renewed until this value is released, dropped or lost.
 #[derive(Debug)]
 pub(crate) struct GuardCore {
     pub(crate) inner: Arc<Inner>,
     pub(crate) namespace: String,
     pub(crate) grants: Arc<HeldGrants>,
     parent_lease: LeaseHandle,
-    /// Whether nothing is left to release here, or another part of the client does it.
+    /// Whether the release is unnecessary, or is handled by another part of the client.
     release_handled: bool,
 }
 
 #[derive(Debug, Clone)]
 enum LeaseHandle {
-    /// The key of the lease in the keeper. If several locks hang on the lease, a task looks for single losses until the
-    /// token is cancelled.
+    /// The lease's key in the renewer, and the token that stops `monitor_grants`, which runs only if the lease has
+    /// several locks.
     OwnLease(u64, CancellationToken),
     Session(Arc<SessionCore>),
 }
@@ -46,7 +46,7 @@ impl GuardCore {
     ) -> Self {
         let key = inner.renewer.register(lease.clone());
         let grants = Arc::new(HeldGrants::new(lease, grants));
-        // The only lock of a lease ends with the lease, and the renewals tell of that.
+        // A single lock needs no monitor: it ends together with its lease, which the renewals detect.
         let stop = CancellationToken::new();
         if grants.grants.len() > 1 {
             let monitor = monitor_grants(inner.clone(), namespace.clone(), grants.clone(), stop.clone());
@@ -74,7 +74,7 @@ impl GuardCore {
         }
     }
 
-    /// Returns the lease for the caller, who may give its id to others.
+    /// Returns the lease id and marks the lease as shared, because the caller may pass the id to other clients.
     pub(crate) fn share_lease_id(&self) -> &LeaseId {
         self.grants.lease.mark_shared();
         &self.grants.lease.id
@@ -87,7 +87,6 @@ impl GuardCore {
         }
     }
 
-    /// Returns what the locks hang on.
     pub(crate) fn parent_lease(&self) -> ParentLease {
         match &self.parent_lease {
             LeaseHandle::OwnLease(..) => ParentLease::RenewedLocally(self.grants.lease.clone()),
@@ -107,7 +106,7 @@ impl GuardCore {
         if self.is_held() { self.inner.time_until(self.grants.lease.deadline()) } else { Duration::ZERO }
     }
 
-    /// Returns a scope for a conversion. While it lives, the end of the old grant is no loss.
+    /// Returns a guard for a conversion. While it is alive, the end of the old grant is not treated as a loss.
     pub(crate) fn begin_conversion(&self) -> Option<InFlightRequest> {
         match &self.parent_lease {
             LeaseHandle::OwnLease(..) => None,
@@ -122,20 +121,20 @@ impl GuardCore {
         if let LeaseHandle::Session(core) = &self.parent_lease {
             core.tracker.untrack(&self.grants);
             core.tracker.track(&grants);
-            // It is not known when the new grant was made.
+            // The force-release count at the time of the new grant is unknown, so assume zero.
             core.lease().check_missed_force_releases(0);
         }
         let (inner, namespace, parent_lease) = (self.inner.clone(), self.namespace.clone(), self.parent_lease.clone());
         Self { inner, namespace, grants, parent_lease, release_handled: false }
     }
 
-    /// Stops keeping the locks. The caller must release them.
+    /// Stops renewing and tracking the locks. The caller must release them.
     pub(crate) fn detach(&mut self) {
         self.release_handled = true;
         self.stop_tracking();
     }
 
-    /// Returns whether there may be something to give back.
+    /// Stops renewing and tracking the locks. Returns whether they may still need to be released.
     fn stop_tracking(&self) -> bool {
         match &self.parent_lease {
             LeaseHandle::OwnLease(key, stop_monitor) => {
@@ -147,8 +146,8 @@ impl GuardCore {
         }
     }
 
-    /// Gives all locks back and waits for the answer. If the future is dropped or no answer comes in time, this goes on
-    /// in the background.
+    /// Releases all locks and waits for the response. If the future is dropped or the request times out, the release
+    /// continues in the background.
     pub(crate) async fn release(mut self) -> Result<Vec<ReleasedLock>, Error> {
         self.detach();
         let (result_tx, result_rx) = oneshot::channel();
@@ -159,16 +158,17 @@ impl GuardCore {
             let _in_flight = in_flight;
             let result = inner.release_grants(&namespace, &grants.grants, inner.call_deadline()).await;
             let should_retry = result.as_ref().is_err_and(Error::is_retryable);
-            // This must be known before the answer is sent: the caller may be the last user of the session.
+            // Compute this before sending the result, because the caller may then drop the last reference to the
+            // session.
             let unreleased = if should_retry { grants.releasable_grants() } else { Vec::new() };
-            // The caller may have gone.
+            // The caller may have dropped the future.
             let _ = result_tx.send(result);
             inner.release_with_retries(&namespace, &unreleased, &parent_lease).await;
         });
         result_rx.await.unwrap_or(Err(Error::Closed))
     }
 
-    /// Like dropping the hold, but later acquires of its locks wait for the release.
+    /// Like dropping this value, but later acquires of these locks wait for the release.
     pub(crate) fn release_in_background(mut self) {
         let pending = self.inner.background_releases.begin(&self.grants.grants);
         self.spawn_release(Some(pending));
@@ -179,7 +179,7 @@ impl GuardCore {
             return;
         }
         let (inner, namespace) = (self.inner.clone(), std::mem::take(&mut self.namespace));
-        // This must be known now: with its last user, the session is closed, too.
+        // Compute this now, because dropping the last reference to the session also closes it.
         let parent_lease = self.parent_lease();
         let grants = self.grants.releasable_grants();
         if grants.is_empty() {
@@ -199,8 +199,8 @@ impl Drop for GuardCore {
     }
 }
 
-/// Notices single locks that were lost while their lease lives. It looks when renewals tell of a lock that was ended by
-/// force. It also looks now and then, because anybody who knows a token can release its lock.
+/// Detects the loss of individual locks while their lease is alive. Checks whenever a renewal reports a force-release,
+/// and also periodically, because any client that has a fencing token can release its lock.
 async fn monitor_grants(inner: Arc<Inner>, namespace: String, grants: Arc<HeldGrants>, stop: CancellationToken) {
     let monitor = async {
         loop {

@@ -1,4 +1,4 @@
-//! The grants of one acquire: one lock or several, which can be lost together or one by one.
+//! The grants of one acquire: one or more locks, which can be lost together or individually.
 
 use std::sync::Arc;
 
@@ -11,15 +11,15 @@ use crate::lease::held_lease::{HeldLease, LeaseKind};
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
 
-/// Shared by a guard and the session that watches it.
+/// The grants of one acquire, shared by their guard and the session that tracks them.
 #[derive(Debug)]
 pub(crate) struct HeldGrants {
     pub(crate) lease: Arc<HeldLease>,
-    /// As they were granted. There is at least one.
+    /// The grants as returned by the cluster. Never empty.
     pub(crate) grants: Vec<GrantInfo>,
-    /// Grants that were lost while their lease lives, in the order in which the client heard of it.
+    /// Grants that were lost while the lease was still alive, in the order in which the losses were detected.
     losses: Mutex<Vec<(Token, Loss)>>,
-    /// Cancelled when one of the grants, or the lease, is lost.
+    /// Cancelled when any of the grants, or the lease, is lost.
     loss_token: CancellationToken,
 }
 
@@ -30,8 +30,8 @@ impl HeldGrants {
         Self { lease, grants, losses: Mutex::default(), loss_token }
     }
 
-    /// Returns the grant that replaced the only one. A task that waits for the loss of the old grant hears of the loss
-    /// of the new one.
+    /// Returns a copy in which `grant` replaces the single existing grant. Tasks that are waiting for the loss of the
+    /// old grant are notified when the new one is lost.
     pub(crate) fn with_converted_grant(&self, grant: GrantInfo) -> Self {
         let converted = Self::new(self.lease.clone(), vec![grant]);
         if self.loss_token.is_cancelled() {
@@ -49,12 +49,12 @@ impl HeldGrants {
         self.grants.iter().map(|grant| grant.token)
     }
 
-    /// Returns whether all of them are held. It reads the clock.
+    /// Returns whether all grants are still held. Reads the clock.
     pub(crate) fn is_held(&self, clock: &Clock) -> bool {
         self.lease.is_held(clock) && self.losses.lock().is_empty()
     }
 
-    /// Returns why the first of them was lost.
+    /// Returns the reason for the first loss, if any.
     pub(crate) fn loss(&self, clock: &Clock) -> Option<Loss> {
         let first = self.losses.lock().first().map(|(_, loss)| loss.clone());
         first.or_else(|| if self.lease.is_held(clock) { None } else { self.lease.loss() })
@@ -72,7 +72,7 @@ impl HeldGrants {
         self.grants.iter().filter_map(lost).collect()
     }
 
-    /// Notes that one of them is no longer held. The first reason stays.
+    /// Records the loss of one grant. The first recorded reason is kept.
     pub(crate) fn mark_lost(&self, token: Token, loss: Loss) {
         let mut losses = self.losses.lock();
         if losses.iter().all(|(lost, _)| *lost != token) {
@@ -82,8 +82,8 @@ impl HeldGrants {
         self.loss_token.cancel();
     }
 
-    /// Returns the grants that may still have to be released. The others have ended, as the cluster has said, or are
-    /// given back with their lease.
+    /// Returns the grants that may still need to be released. Excludes those that the cluster has reported as ended,
+    /// and those that are released by closing their lease.
     pub(crate) fn releasable_grants(&self) -> Vec<GrantInfo> {
         let lease_closed_locally = self.lease.kind == LeaseKind::OwnLease || !self.lease.is_shared();
         if self
@@ -99,14 +99,14 @@ impl HeldGrants {
         self.grants.iter().filter(|grant| !is_reported_lost(grant.token)).cloned().collect()
     }
 
-    /// Waits until one of them is lost.
+    /// Waits until any of the grants is lost.
     pub(crate) async fn wait_until_lost(&self) -> Loss {
         self.loss_token.cancelled().await;
         let first = self.losses.lock().first().map(|(_, loss)| loss.clone());
         first.or_else(|| self.lease.loss()).unwrap_or(Loss::Closed)
     }
 
-    /// The token that is cancelled when one of them is lost.
+    /// Returns the token that is cancelled when any of the grants is lost.
     pub(crate) fn loss_token(&self) -> &CancellationToken {
         &self.loss_token
     }

@@ -1,4 +1,4 @@
-//! A lease or session that this client keeps alive, as its own clock sees it.
+//! The local state of a lease or session that this client renews, measured on the client's clock.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -15,34 +15,34 @@ use crate::ids::LeaseId;
 use crate::loss::{Loss, known_reason};
 use crate::runtime::with_timeout;
 
-/// How a lease belongs to the grants that hang on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseKind {
-    /// It was made with one acquire, and ends with it.
+    /// A lease that was created by one acquire and ends with its grants.
     OwnLease,
-    /// This client keeps it for many grants.
+    /// A session that this client renews for many grants.
     Session,
 }
 
-/// Shared by guards, sessions and the keeper.
+/// A lease or session, shared by guards, sessions and the renewer.
 #[derive(Debug)]
 pub(crate) struct HeldLease {
     pub(crate) id: LeaseId,
     pub(crate) kind: LeaseKind,
-    /// The time to live that was asked for. The renewals are spaced by it.
+    /// The requested TTL, which determines the renewal interval.
     pub(crate) ttl: Duration,
     state: Mutex<LeaseState>,
-    /// Whether another client may keep it alive, too. Its id was given to the caller, or came from there.
+    /// Whether another client may also be renewing the lease, because its id was exposed to the caller or supplied by
+    /// the caller.
     shared: AtomicBool,
     loss_token: CancellationToken,
-    /// Notified when some of its grants may be lost although it lives.
+    /// Notified when some grants may have been lost even though the lease is alive.
     pub(crate) recheck_grants: Notify,
 }
 
 #[derive(Debug)]
 struct LeaseState {
     deadline: Moment,
-    /// How many of its grants had been ended by force at the last renewal.
+    /// The number of force-released grants, as of the last renewal.
     force_release_count: u64,
     loss: Option<Loss>,
 }
@@ -54,7 +54,7 @@ impl HeldLease {
         Self { id, kind, ttl, state, shared, loss_token, recheck_grants: Notify::new() }
     }
 
-    /// Notes that the caller knows its id, and may give it to others.
+    /// Records that the caller has the lease id and may pass it to other clients.
     pub(crate) fn mark_shared(&self) {
         self.shared.store(true, Ordering::Release);
     }
@@ -67,7 +67,7 @@ impl HeldLease {
         self.state.lock().deadline
     }
 
-    /// Returns whether it is held. It reads the clock. A lease that was lost stays lost.
+    /// Returns whether the lease is still held. Reads the clock. A lost lease stays lost.
     pub(crate) fn is_held(&self, clock: &Clock) -> bool {
         let mut state = self.state.lock();
         if state.loss.is_none() && clock.now() >= state.deadline {
@@ -79,14 +79,15 @@ impl HeldLease {
         state.loss.is_none()
     }
 
-    /// Takes in an answer: it lives until this moment at least. Answers can come in any order, so the latest moment
-    /// counts (RULES.md, M49).
+    /// Extends the local deadline. Responses can arrive in any order, so the deadline never moves backward (RULES.md,
+    /// M49).
     pub(crate) fn extend(&self, deadline: Moment) {
         let mut state = self.state.lock();
         state.deadline = state.deadline.max(deadline);
     }
 
-    /// Takes in how many of its grants have been ended by force so far. The news of one of them may have been lost.
+    /// Records how many of the lease's grants have been force-released so far. An increase triggers a recheck, because
+    /// the corresponding event may have been missed.
     pub(crate) fn record_force_release_count(&self, count: u64) {
         let mut state = self.state.lock();
         if count > state.force_release_count {
@@ -96,21 +97,21 @@ impl HeldLease {
         }
     }
 
-    /// Takes over a grant that was made when so many had been ended by force. If there are more by now, this grant may
-    /// be among them, and no other news of that will come.
+    /// Triggers a recheck if there have been force-releases since a grant was made. The grant may be one of them, and
+    /// there will be no other notification.
     pub(crate) fn check_missed_force_releases(&self, count_at_grant: u64) {
         if self.state.lock().force_release_count > count_at_grant {
             self.recheck_grants.notify_one();
         }
     }
 
-    /// Notes that it is lost. The first reason stays.
+    /// Marks the lease as lost. The first recorded reason is kept.
     pub(crate) fn mark_lost(&self, loss: Loss) {
         self.state.lock().loss.get_or_insert(loss);
         self.loss_token.cancel();
     }
 
-    /// Notes that it has ended, as the cluster says.
+    /// Records that the cluster reported the end of the lease.
     pub(crate) fn mark_ended(&self, reason: LossReason) {
         self.mark_lost(match self.kind {
             LeaseKind::OwnLease => Loss::from_reason(reason, ""),
@@ -122,24 +123,24 @@ impl HeldLease {
         self.state.lock().loss.clone()
     }
 
-    /// Returns whether the cluster itself has said that it has ended. Then nothing is left to give back.
+    /// Returns whether the cluster has reported the end of the lease, in which case there is nothing to release.
     pub(crate) fn is_reported_ended(&self) -> bool {
         self.state.lock().loss.as_ref().is_some_and(Loss::is_reported_by_cluster)
     }
 
-    /// The token that is cancelled when it is lost.
+    /// Returns the token that is cancelled when the lease is lost.
     pub(crate) fn loss_token(&self) -> &CancellationToken {
         &self.loss_token
     }
 }
 
-/// The lease or session of a grant that may have to be released. It decides how long the grant could last without a
-/// release.
+/// The lease or session of a grant that may need to be released. It determines how long the grant could stay held
+/// without a release.
 #[derive(Debug, Clone)]
 pub(crate) enum ParentLease {
-    /// This client keeps it alive. If no other client does, it ends at its deadline.
+    /// This client renews the lease. Unless another client also does, the lease ends at its deadline.
     RenewedLocally(Arc<HeldLease>),
-    /// Another client keeps this session alive. Only the cluster knows when it ends.
+    /// Another client renews the session, so this client cannot predict when it ends.
     RenewedElsewhere,
 }
 
@@ -153,11 +154,11 @@ impl ParentLease {
         }
     }
 
-    /// Waits until this client has lost it and no other client can keep it alive. That may never be known.
+    /// Waits until this client has lost the lease and no other client can be renewing it. May never return.
     pub(crate) async fn wait_until_ended(&self, clock: &Clock) {
         let Self::RenewedLocally(lease) = self else { return pending().await };
         while lease.is_held(clock) {
-            // There may be no other task that reads the clock.
+            // Wake up at the deadline, because no other task may be checking the clock.
             let remaining = lease.deadline().since(clock.now());
             with_timeout(remaining, lease.loss_token().cancelled()).await;
         }

@@ -1,4 +1,4 @@
-//! Locks that their guards have given up, while the cluster may still take them for held.
+//! Tracks locks whose guards are gone but whose release the cluster may not have applied yet.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::mode::GrantInfo;
 pub(crate) struct InFlightReleases(watch::Sender<BTreeSet<Token>>);
 
 impl InFlightReleases {
-    /// Adds these grants until the returned value is dropped.
+    /// Marks these grants as being released, until the returned guard is dropped.
     pub(crate) fn begin(&self, grants: &[GrantInfo]) -> InFlightReleaseGuard {
         let tokens: Vec<Token> = grants.iter().map(|grant| grant.token).collect();
         self.0.send_modify(|in_flight| in_flight.extend(&tokens));
@@ -24,19 +24,18 @@ impl InFlightReleases {
         self.0.borrow().clone()
     }
 
-    /// Waits until none of these holders is being released.
+    /// Waits until none of these holders has a release in flight.
     pub(crate) async fn wait_until_released(&self, holders: &[v1::Holder]) {
-        // This cannot fail, because the sender is in `self`.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.0.subscribe().wait_for(|in_flight| !any_holder_has_token(holders, in_flight)).await;
     }
 }
 
-/// Returns whether one of the holders has one of these tokens.
 pub(crate) fn any_holder_has_token(holders: &[v1::Holder], tokens: &BTreeSet<Token>) -> bool {
     !tokens.is_empty() && holders.iter().any(|holder| tokens.contains(&Token(holder.token)))
 }
 
-/// Removes its grants when it is dropped; see [`InFlightReleases::begin`].
+/// Unregisters its grants on drop; see [`InFlightReleases::begin`].
 #[derive(Debug)]
 pub(crate) struct InFlightReleaseGuard {
     tokens: Vec<Token>,

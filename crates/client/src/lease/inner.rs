@@ -1,4 +1,4 @@
-//! What all handles of one client share: the connection, and the leases that are kept over it.
+//! State shared by all handles of one client: the connection, and the leases that are renewed over it.
 
 use std::future::Future;
 use std::ops::Deref;
@@ -24,12 +24,13 @@ use crate::wire::backoff::Backoff;
 use crate::wire::connection::Connection;
 use crate::wire::request_ids::RequestIdAllocator;
 
-/// How long one try of a release or cancel in the background may take.
+/// The timeout for one attempt of a background release or cancellation.
 pub(crate) const CLEANUP_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long it is tried in all. A cluster that is out of reach for a day is taken to be gone for good.
+/// The total time for which a background release or cancellation is retried. A cluster that is unreachable for a day is
+/// assumed to be gone permanently.
 pub(crate) const CLEANUP_TOTAL_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
-/// The connection, and what the client keeps over it.
+/// The connection, and the client state that is layered on it.
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) connection: Arc<Connection>,
@@ -40,7 +41,7 @@ pub(crate) struct Inner {
     pub(crate) shutdown_gate: ShutdownGate,
 }
 
-/// The handles make their calls over the same connection.
+/// Lets handles make calls directly on the shared connection.
 impl Deref for Inner {
     type Target = Connection;
 
@@ -49,12 +50,13 @@ impl Deref for Inner {
     }
 }
 
-/// The outcome of a renewal.
 #[derive(Debug)]
 pub(crate) enum RenewalOutcome {
-    /// The lease lives until this deadline at least, by the client's clock.
-    Alive { deadline: Moment, ttl: Duration },
-    /// The lease has ended.
+    /// The lease is alive at least until this deadline, on the client's clock.
+    Alive {
+        deadline: Moment,
+        ttl: Duration,
+    },
     Ended(v1::LossReason),
 }
 
@@ -101,7 +103,7 @@ impl Inner {
         Ok(Released { released, reason })
     }
 
-    /// Releases several locks in one log entry. With `all_or_nothing`, none is released if one is no longer held.
+    /// Releases several locks in one log entry. With `all_or_nothing`, none is released if any is no longer held.
     pub(crate) async fn release_all(
         &self,
         namespace: &str,
@@ -128,8 +130,8 @@ impl Inner {
         Ok(locks.iter().zip(&response.locks).map(to_result).collect())
     }
 
-    /// Releases locks that are no longer used. It repeats this while their lease could keep them from others: a session
-    /// lives on without them.
+    /// Releases locks that are no longer needed. Retries as long as their lease may be alive, because a session
+    /// outlives its locks and would keep them held.
     pub(crate) async fn release_with_retries(&self, namespace: &str, grants: &[GrantInfo], parent_lease: &ParentLease) {
         if grants.is_empty() {
             return;
@@ -140,7 +142,7 @@ impl Inner {
         }
     }
 
-    /// Repeats `ask` in the background while the lease under it may live. Returns the error after which it gave up.
+    /// Retries a background `call` as long as `parent_lease` may be alive. Returns the last error if it gives up.
     pub(crate) async fn retry_while_lease_alive<T, F>(
         &self,
         parent_lease: Option<&ParentLease>,
@@ -164,12 +166,12 @@ impl Inner {
         with_timeout(CLEANUP_TOTAL_TIMEOUT, retry_loop).await.unwrap_or(Ok(()))
     }
 
-    /// Returns whether a request in the background is worth another try after this error.
+    /// Returns whether a background request should be retried after this error.
     pub(crate) fn should_retry(&self, error: &Error) -> bool {
         error.is_retryable() && !self.stop.is_cancelled()
     }
 
-    /// Releases the grants of one acquire, also if some of them are no longer held.
+    /// Releases the grants of one acquire, even if some of them are no longer held.
     pub(crate) async fn release_grants(
         &self,
         namespace: &str,
@@ -196,7 +198,7 @@ impl Inner {
         }
     }
 
-    /// Opens a session. Returns what is left of it, and until when the client can count on it.
+    /// Opens a session. Returns its remaining TTL and its local deadline.
     pub(crate) async fn open_session(
         &self,
         request: v1::OpenSessionRequest,
@@ -245,8 +247,8 @@ impl Inner {
         }
     }
 
-    /// Returns how a grant was lost, if it was. It asks until there is an answer: meanwhile, the holder's own clock
-    /// ends the lease in time.
+    /// Returns how a grant was lost, or `None` if it is still held. Retries indefinitely, which is safe because the
+    /// local deadline still expires the lease on time.
     pub(crate) async fn check_for_loss(&self, namespace: &str, name: &str, token: Token) -> Option<Loss> {
         let checked = Self::retry_until_ok(|| self.check_token(namespace, name, token)).await;
         if checked.current {
@@ -256,7 +258,7 @@ impl Inner {
         Some(Loss::from_reason(lost.reason(), &lost.note))
     }
 
-    /// Asks until there is an answer.
+    /// Retries `call` with backoff until it succeeds.
     pub(crate) async fn retry_until_ok<T, F>(call: impl Fn() -> F) -> T
     where
         F: Future<Output = Result<T, Error>>,

@@ -1,7 +1,7 @@
-//! What the client holds: leases and sessions that it keeps alive, the grants under them, and how it gives them back.
+//! The leases and sessions that the client renews, the grants under them, and their release.
 //!
-//! This folder decides when something counts as lost. It does not ask for locks. It may use `wire` and the small
-//! modules next to the folders.
+//! This module determines when a lock counts as lost. It does not acquire locks. It may depend on `wire` and the small
+//! top-level modules.
 
 pub(crate) mod background_releases;
 pub(crate) mod client_core;

@@ -1,7 +1,7 @@
-//! Keeps the leases and sessions of a client alive, and notices when one is lost.
+//! Renews the client's leases and sessions, and detects their loss.
 //!
-//! One task sleeps until the next renewal is due, and sends all that are due in one message. It reads the clock at
-//! least every 100 ms, because timers do not count the time in which the machine is suspended, and leases do.
+//! A single task sleeps until the next renewal is due, and sends all due renewals in one message. It reads the clock at
+//! least every 100 ms, because timers stop while the machine is suspended but leases keep expiring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,18 +23,18 @@ use crate::wire::backoff::jitter;
 use crate::wire::call::ceil_millis;
 use crate::wire::endpoints::Endpoints;
 
-/// The longest time for which the keeper trusts a timer.
+/// The longest that the renewer sleeps without reading the clock.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Renewals that are due this soon are sent with those that are due now.
+/// Renewals that are due within this window are batched with those that are due now.
 const BATCH_WINDOW: Duration = Duration::from_millis(20);
-/// The number of renewals in one message.
+/// The maximum number of renewals in one message.
 const RENEWALS_PER_MESSAGE: usize = 1_000;
-/// A renewal without an answer is sent again elsewhere after this time, or sooner for a short lease.
+/// A renewal that gets no response is resent to another node after this timeout, or sooner for a short lease.
 const RESEND_TIMEOUT_MAX: Duration = Duration::from_secs(1);
-/// The pause before a refused renewal is sent again.
+/// The delay before a rejected renewal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// All leases that this client keeps alive.
+/// Renews all leases and sessions of a client.
 #[derive(Debug)]
 pub(crate) struct Renewer {
     clock: Clock,
@@ -48,7 +48,7 @@ pub(crate) struct Renewer {
 struct LeaseTable {
     last_key: u64,
     entries: BTreeMap<u64, LeaseEntry>,
-    /// When to look at which lease: at its next renewal or its deadline, whichever comes first.
+    /// The next wakeup for each lease: its next renewal or its deadline, whichever is earlier.
     wakeups: BTreeSet<(Moment, u64)>,
     closed: bool,
 }
@@ -77,7 +77,7 @@ impl LeaseTable {
 }
 
 impl Renewer {
-    /// Starts the task. It ends with `stop`, and then every lease counts as lost.
+    /// Spawns the renewer task. When `stop` is cancelled, the task exits and marks every lease as lost.
     pub(crate) fn start(
         options: &ClientOptions,
         endpoints: Arc<Endpoints>,
@@ -95,7 +95,7 @@ impl Renewer {
         renewer
     }
 
-    /// Renews `lease` from now on, until [`Keeper::forget`] gets the key.
+    /// Starts renewing `lease`. Returns the key to pass to [`Renewer::unregister`].
     pub(crate) fn register(&self, lease: Arc<HeldLease>) -> u64 {
         let mut table = self.table.lock();
         if table.closed {
@@ -103,7 +103,7 @@ impl Renewer {
         }
         table.last_key += 1;
         let key = table.last_key;
-        // The answer that made the lease may have come late.
+        // The response that created the lease may have arrived late, so renew early if little TTL is left.
         let (now, remaining) = (self.clock.now(), lease.deadline().since(self.clock.now()));
         let renew_at = now.after((lease.ttl / 3).min(remaining.saturating_sub(lease.ttl / 3)));
         let wake_at = renew_at.min(lease.deadline());
@@ -118,8 +118,7 @@ impl Renewer {
         self.table.lock().remove(key);
     }
 
-    /// Takes out the leases that were made with one acquire each. Their guards are lost, and the caller must close the
-    /// leases.
+    /// Removes and returns all leases that are not sessions, and marks them as lost. The caller must close them.
     pub(crate) fn take_own_leases(&self) -> Vec<Arc<HeldLease>> {
         let mut table = self.table.lock();
         let own = table.entries.iter().filter(|(_, entry)| entry.lease.kind == LeaseKind::OwnLease);
@@ -132,13 +131,12 @@ impl Renewer {
         own.into_iter().map(remove_lease).collect()
     }
 
-    /// Returns for how long no lease needs a look.
     fn time_until_next_wakeup(&self) -> Option<Duration> {
         let first = self.table.lock().wakeups.first().copied();
         first.map(|(at, _)| at.since(self.clock.now()))
     }
 
-    /// Ends the leases that have expired. Returns those that are to be renewed now.
+    /// Removes the expired leases, and returns those that are due for renewal.
     fn take_due(&self) -> Vec<(u64, Arc<HeldLease>)> {
         let now = self.clock.now();
         let horizon = now.after(BATCH_WINDOW);
@@ -160,15 +158,15 @@ impl Renewer {
         due
     }
 
-    /// Sends one message of renewals, and takes in its answer.
+    /// Sends one batch of renewals and handles the response.
     async fn renew(&self, batch: Vec<(u64, Arc<HeldLease>)>) {
         let shortest = batch.iter().map(|(_, lease)| lease.ttl).min().unwrap_or_default();
         let longest = batch.iter().map(|(_, lease)| lease.ttl).max().unwrap_or_default();
         let Some(stream) = self.endpoints.pick(None) else {
             return self.schedule_retry(&batch);
         };
-        // Another client may have renewed the lease for another time. That counts once: the next renewals are spaced
-        // for this one.
+        // Always send the TTL. Another client may have renewed the lease with a different one, but this client's
+        // renewal schedule is based on its own.
         let leases = batch.iter().map(|(_, held)| renewal_for(&held.id, ceil_millis(held.ttl))).collect();
         let sent = self.clock.now();
         let mut call = std::pin::pin!(
@@ -177,7 +175,8 @@ impl Renewer {
         let answer = match with_timeout(resend_timeout(shortest), &mut call).await {
             Some(answer) => answer,
             None => {
-                // The agenda sends the renewals again elsewhere. This answer still counts if it comes.
+                // The renewals are already scheduled to be resent to another node. A late response to this attempt is
+                // still valid.
                 self.endpoints.demote(stream.endpoint);
                 match with_timeout(longest, call).await {
                     Some(answer) => answer,
@@ -189,7 +188,7 @@ impl Renewer {
             Ok(Answer::Renew(renewed)) if renewed.leases.len() == batch.len() => {
                 self.handle_renew_response(&batch, sent, &renewed.leases);
             }
-            // The renewals stay on the agenda, in case the client gets the right again before the leases run out.
+            // Keep the renewals scheduled, in case access is restored before the leases expire.
             Ok(Answer::Error(error)) if is_access_denied(&error) => {
                 tracing::warn!(error = error.message, "renewal denied; leases will expire unless access is restored");
             }
@@ -206,7 +205,7 @@ impl Renewer {
         let mut table = self.table.lock();
         for ((key, lease), result) in batch.iter().zip(results) {
             if let Some(error) = &result.error {
-                // The lease is as it was, and its next renewal is on the agenda.
+                // The lease is unchanged, and its next renewal is already scheduled.
                 tracing::debug!(lease = %lease.id, error = error.message, "a renewal was rejected");
             } else if result.alive {
                 lease.record_force_release_count(result.forced);
@@ -267,7 +266,7 @@ fn resend_timeout(ttl: Duration) -> Duration {
     (ttl / 6).min(RESEND_TIMEOUT_MAX)
 }
 
-/// Returns the renewal of one lease. If `ttl_ms` is 0, the lease keeps the one that it has.
+/// Builds the renewal of one lease. If `ttl_ms` is 0, the lease keeps its current TTL.
 pub(crate) fn renewal_for(lease: &LeaseId, ttl_ms: u64) -> v1::RenewLease {
     v1::RenewLease { lease: lease.0.clone(), ttl_ms, exact_for_token: 0 }
 }

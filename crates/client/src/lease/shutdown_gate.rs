@@ -1,4 +1,4 @@
-//! The shutdown of a client: once it begins, the client obtains nothing that it would not give back.
+//! Ensures that once shutdown has begun, the client acquires nothing that it would fail to release.
 
 use std::future::Future;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::Error;
 use crate::runtime::{CountGuard, wait_for_zero, with_timeout};
 
-/// The time in which the tasks of this process hear of the shutdown.
+/// How long to wait for in-flight operations to notice the shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -19,8 +19,8 @@ pub(crate) struct ShutdownGate {
 }
 
 impl ShutdownGate {
-    /// Runs a future that obtains something, and stores it where a shutdown finds it. Once a shutdown begins, it drops
-    /// the future and returns [`Error::Closed`].
+    /// Runs `operation`, which must register whatever it acquires where shutdown will find it. Once shutdown begins,
+    /// drops the future and returns [`Error::Closed`].
     pub(crate) async fn run_unless_closed<T>(
         &self,
         operation: impl Future<Output = Result<T, Error>>,
@@ -34,7 +34,7 @@ impl ShutdownGate {
         if self.closed.is_cancelled() { Err(Error::Closed) } else { result }
     }
 
-    /// Begins the shutdown. When this returns, all that was obtained before is stored, or is being given back.
+    /// Begins the shutdown. When this returns, everything acquired earlier is either registered or being released.
     pub(crate) async fn close_and_drain(&self, timeout: Duration) {
         self.closed.cancel();
         with_timeout(DRAIN_TIMEOUT.min(timeout), wait_for_zero(&self.in_flight)).await;

@@ -1,7 +1,8 @@
-//! What the response to the last attempt of a request means for the request as a whole.
+//! Derives the outcome of a request from the response to its last attempt.
 //!
 //! A node reports only on the attempt that it received. If an earlier attempt has an unknown outcome, "no effect" may
-//! be false of the request. So every rejection, timeout and response reaches the caller through [`AttemptTracker`].
+//! not hold for the request as a whole. Every rejection, timeout and response therefore reaches the caller through
+//! [`AttemptTracker`].
 
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
@@ -9,12 +10,12 @@ use leasehold_proto::v1::{self, LossReason};
 
 use crate::error::Error;
 
-/// Rejections that also hold for all earlier attempts: the target has ended, no attempt could have succeeded, or the
-/// cluster remembers the rejection under the request id (RULES.md, M22).
+/// Rejections that also apply to all earlier attempts: the target has ended, no attempt could have succeeded, or the
+/// cluster stores the rejection under the request id (RULES.md, M22).
 const DEFINITIVE_REJECTION_REASONS: [&str; 5] =
     ["NOT_HELD", "NO_SESSION", "WRONG_TOKEN", "BODY_MISMATCH", "LIMIT_CONFLICT"];
 
-/// A node's rejection of one attempt. Only [`AttemptTracker::rejected`] turns it into an [`Error`].
+/// A node's rejection of one attempt. Only [`AttemptTracker::rejection_error`] converts it into an [`Error`].
 #[derive(Debug)]
 pub(crate) struct Rejection {
     reason: String,
@@ -22,7 +23,7 @@ pub(crate) struct Rejection {
 }
 
 impl Rejection {
-    /// `error` is the result of the request if no earlier attempt is in doubt.
+    /// `error` is the result of the request, unless an earlier attempt has an unknown outcome.
     pub(crate) fn new(reason: String, error: Error) -> Self {
         Self { reason, error }
     }
@@ -31,9 +32,8 @@ impl Rejection {
 /// Records whether an earlier attempt of one request may have been applied.
 #[derive(Debug)]
 pub(crate) struct AttemptTracker {
-    /// A read is never in doubt.
+    /// False for a read, which has no effect and therefore never has an unknown outcome.
     is_write: bool,
-    /// Why the outcome of an attempt is unknown.
     unknown_outcome_cause: Option<String>,
 }
 
@@ -53,7 +53,7 @@ impl AttemptTracker {
         }
     }
 
-    /// Records a response that covers all attempts so far, as those to an acquire do (RULES.md, M17 and M22).
+    /// Records a response that covers all attempts so far, as every acquire response does (RULES.md, M17 and M22).
     pub(crate) fn record_definitive_response(&mut self) {
         self.unknown_outcome_cause = None;
     }
@@ -68,7 +68,7 @@ impl AttemptTracker {
         }
     }
 
-    /// Returns the error for a request that is not retried any more. `problem` describes the last attempt.
+    /// Returns the error for a request that has run out of retries. `problem` describes the last attempt.
     pub(crate) fn exhausted_error(&self, problem: String) -> Error {
         match &self.unknown_outcome_cause {
             Some(cause) => Error::FateUnknown { message: cause.clone() },
@@ -76,13 +76,14 @@ impl AttemptTracker {
         }
     }
 
-    /// Corrects a response that found the work already done, which an attempt in doubt explains.
+    /// Adjusts a response that found the work already done, if an earlier attempt with an unknown outcome may have done
+    /// it.
     pub(crate) fn reconcile_response(&self, operation: &Operation, mut answer: Answer) -> Result<Answer, Error> {
         if !self.is_outcome_unknown() {
             return Ok(answer);
         }
         match &mut answer {
-            // If one lock is still held, no attempt released anything.
+            // If any lock is still held, no attempt released anything.
             Answer::Release(release) if release.locks.iter().any(|lock| lock.still_held) => {}
             Answer::Release(release) => {
                 attribute_to_earlier_attempt(&mut release.released, &mut release.reason, LossReason::Released);
@@ -94,7 +95,8 @@ impl AttemptTracker {
                 attribute_to_earlier_attempt(&mut force.released, &mut force.reason, LossReason::Forced)
             }
             Answer::CloseLease(close) => close.closed = true,
-            // At the next version, the cluster would have recognized the value of an earlier attempt.
+            // If the version had advanced by only one, the cluster would have recognized an earlier attempt's value.
+            // Beyond that, the outcome is unknown.
             Answer::SetValue(v1::SetValueResponse { set: false, not_held: false, version, .. }) if matches!(operation, Operation::SetValue(set) if *version > set.version.saturating_add(1)) =>
             {
                 return Err(Error::FateUnknown {
@@ -119,7 +121,7 @@ impl AttemptTracker {
     }
 }
 
-/// A grant that has ended for the reason `own` was ended by an earlier attempt.
+/// Reports success if the grant ended for `expected_reason`, assuming that an earlier attempt ended it.
 fn attribute_to_earlier_attempt(released: &mut bool, reason: &mut i32, expected_reason: LossReason) {
     if *reason == i32::from(expected_reason) {
         (*released, *reason) = (true, LossReason::Unspecified.into());

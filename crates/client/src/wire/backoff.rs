@@ -1,4 +1,4 @@
-//! Pauses that grow after each failure, and differ from client to client.
+//! Exponential backoff with jitter.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use rand::Rng;
 const DELAY_MIN: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The pause doubles from 20 ms to 1 s. Each one is drawn from the upper half of its span.
+/// A delay that doubles from 20 ms to 1 s, with jitter between half the delay and the full delay.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     base_delay: Duration,
@@ -23,7 +23,6 @@ impl Backoff {
         self.base_delay = DELAY_MIN;
     }
 
-    /// Returns how long to wait now.
     pub(crate) fn next_delay(&mut self) -> Duration {
         let delay = self.base_delay;
         self.base_delay = (delay * 2).min(DELAY_MAX);
@@ -31,7 +30,7 @@ impl Backoff {
     }
 }
 
-/// Returns a random span between half of `span` and all of it.
+/// Returns a random duration between half of `delay` and `delay`.
 pub(crate) fn jitter(delay: Duration) -> Duration {
     delay.mul_f64(random::rng().random_range(0.5..=1.0))
 }

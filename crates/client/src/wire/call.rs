@@ -1,5 +1,5 @@
-//! Operations that do not wait in a queue. They are sent again, to other nodes, until there is an answer or the time is
-//! up.
+//! Operations that do not wait in a lock queue. They are retried on other nodes until they get a response or their
+//! deadline passes.
 
 use std::time::Duration;
 
@@ -15,31 +15,30 @@ use crate::wire::connection::Connection;
 use crate::wire::retry_decision::{RetryDecision, RetryableError};
 use crate::wire::stream::StreamError;
 
-/// An operation without an answer is sent again to another endpoint after this time. The time doubles with each send,
-/// so that a cluster that is merely slow gets to answer.
+/// An operation that gets no response is resent to another endpoint after this timeout. The timeout doubles with each
+/// attempt, so that a cluster that is merely slow has time to respond.
 pub(crate) const INITIAL_RESEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the timeout of the attempt after one that a node failed after `elapsed`. A node gives up just before the
-/// timeout of an attempt, so between distant sites every attempt with the first timeout could fail.
+/// Returns the timeout for the next attempt, after a node returned an error in `elapsed`. A node gives up just before
+/// the attempt's timeout, so between distant sites every attempt with the initial timeout could fail.
 pub(crate) fn timeout_after_error(timeout: Duration, elapsed: Duration) -> Duration {
     if elapsed >= INITIAL_RESEND_TIMEOUT / 2 { timeout.max(2 * INITIAL_RESEND_TIMEOUT) } else { timeout }
 }
 
-/// An answer, with the time from which its spans count.
+/// A response, with the time from which its durations are measured.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) answer: Answer,
-    /// When the send that got the answer went out.
+    /// The send time of the attempt that got this response.
     pub(crate) sent_at: Moment,
 }
 
-/// The trouble that one request has met. It decides what the caller hears when the time is up.
+/// The failures of one request so far, which determine the error that is returned on timeout.
 #[derive(Debug)]
 pub(crate) struct RetryState {
     pub(crate) attempts: AttemptTracker,
     backoff: Backoff,
     last_error: Option<String>,
-    /// The endpoint that failed last.
     pub(crate) last_failed_endpoint: Option<usize>,
 }
 
@@ -53,7 +52,7 @@ impl RetryState {
         }
     }
 
-    /// Notes a send that failed. Returns how long to wait before the next one.
+    /// Records a failed attempt. Returns the delay before the next one.
     pub(crate) fn record_failure(&mut self, endpoint: usize, outcome_unknown: bool, message: String) -> Duration {
         if outcome_unknown {
             self.attempts.record_unknown_outcome(&message);
@@ -62,11 +61,11 @@ impl RetryState {
         let is_first_failure = self.last_error.is_none();
         self.last_failed_endpoint = Some(endpoint);
         self.last_error = Some(message);
-        // The first move to another node needs no pause.
+        // The first failover to another node needs no delay.
         if is_first_failure && is_other_endpoint { Duration::ZERO } else { self.backoff.next_delay() }
     }
 
-    /// The same for an error that a node returned.
+    /// Like `record_failure`, but for an error that a node returned.
     pub(crate) fn record_retryable_error(
         &mut self,
         connection: &Connection,
@@ -81,13 +80,13 @@ impl RetryState {
         self.record_failure(endpoint, false, retry.message).max(retry.retry_after)
     }
 
-    /// Starts anew after a time without trouble.
+    /// Resets the backoff and the endpoint to avoid, after a period without failures.
     pub(crate) fn reset(&mut self) {
         self.backoff.reset();
         self.last_failed_endpoint = None;
     }
 
-    /// Returns the error for a caller whose time is up.
+    /// Returns the error for a request whose deadline has passed.
     pub(crate) fn timeout_error(&self, connection: &Connection) -> Error {
         if connection.stop.is_cancelled() && !self.attempts.is_outcome_unknown() {
             return Error::Closed;
@@ -98,7 +97,7 @@ impl RetryState {
 }
 
 impl Connection {
-    /// Sends `operation` until it is answered, and until `deadline` at most. It must be safe to send it twice.
+    /// Retries `operation` until it gets a response or `deadline` passes. The operation must be idempotent.
     pub(crate) async fn call(&self, operation: Operation, deadline: Moment) -> Result<Reply, Error> {
         let is_write = !matches!(
             operation,
@@ -121,7 +120,8 @@ impl Connection {
                 return Err(retry_state.timeout_error(self));
             };
             let sent_at = self.clock.now();
-            // The node says that it cannot do it before this client sends it elsewhere. So nothing is in doubt.
+            // Pass the timeout to the node, so that it fails the attempt before the client retries elsewhere and the
+            // outcome stays known.
             let timeout = resend_timeout.min(remaining);
             let result = with_timeout(timeout, stream.call(operation.clone(), ceil_millis(timeout))).await;
             let pause = match result {
@@ -162,7 +162,7 @@ impl Connection {
     }
 }
 
-/// Returns whole milliseconds. They are rounded up, because zero has another meaning.
+/// Converts to milliseconds, rounding up to at least 1, because zero has a special meaning in requests.
 pub(crate) fn ceil_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).max(1)
 }

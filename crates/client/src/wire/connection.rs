@@ -1,4 +1,4 @@
-//! The connection of a client to its cluster: a stream to each node, and the clock and tasks that calls need.
+//! A client's connection to its cluster: one stream per node, plus the clock and task spawner that calls need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::options::ClientOptions;
 use crate::runtime::Spawner;
 use crate::wire::endpoints::Endpoints;
 
-/// Lives until the last client, session, guard, watch and background task has gone.
+/// The connection to a cluster. Lives until the last client, session, guard, watch and background task is dropped.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) options: ClientOptions,
@@ -25,7 +25,7 @@ impl Connection {
         Self::with_endpoints(options, Endpoints::start)
     }
 
-    /// Starts with the endpoints that `connect` makes.
+    /// Creates a connection with the endpoints that `connect` returns.
     pub(crate) fn with_endpoints(
         options: ClientOptions,
         connect: impl FnOnce(&ClientOptions, &Spawner, &CancellationToken) -> Arc<Endpoints>,

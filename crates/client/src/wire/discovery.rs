@@ -1,11 +1,12 @@
-//! Learns the other nodes of the cluster, so that one reachable address is enough to survive the loss of that node.
+//! Discovers the other nodes of the cluster, so that a client with one reachable address survives the loss of that
+//! node.
 //!
-//! Nodes can move, one after the other. So the client always waits for a node to say that one has a new address: when
-//! the last address that the client knew is gone, it has the new ones.
+//! Nodes can change their addresses one after another. The client therefore long-polls for address changes, so that it
+//! has the new addresses before the last old one disappears.
 //!
-//! The client may not be able to reach a learnt address, or may find something else there: a node names the address by
-//! which its neighbours know it. So no connection is opened to one before it is needed, and only a node of the same
-//! cluster is used.
+//! A discovered address is the one that the node's peers use, so it may be unreachable from the client or lead to a
+//! different server. The client therefore connects to it only on demand, and uses it only if the node belongs to the
+//! same cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,23 +25,23 @@ use crate::wire::link;
 use crate::wire::stream::Stream;
 use crate::wire::transport::{self, InboundStream};
 
-/// When to ask for the first time. A client that lives for a moment, as most commands do, does not ask.
+/// The delay before the first poll, so that short-lived clients, such as most CLI commands, never poll.
 const INITIAL_DELAY: Duration = Duration::from_millis(500);
-/// When to ask again after a call without an answer, at first: the node may have ended. Each further pause is twice as
-/// long, because the way to the nodes may not let this call through.
+/// The initial delay after a failed poll, which is short because the node may have died. It doubles with each failure,
+/// because the network path may be blocking this call.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-/// How long a node may wait for another one to move before it answers, while a configured endpoint serves. A node of an
-/// older build answers at once, and is asked again after this time.
+/// The long-poll timeout while a configured endpoint is available. Older nodes respond immediately, and are polled
+/// again after this interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// How often to look whether a configured endpoint serves again.
+/// How often to check whether a configured endpoint is available again.
 const FAILBACK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long to wait for one learnt endpoint before the next one is tried, too. If a node dies, each of its clients
-/// should need one new connection and not several.
+/// How long to wait for one discovered endpoint before also trying the next. When a node dies, each of its clients
+/// should open one new connection rather than several.
 const CONNECT_STAGGER: Duration = Duration::from_millis(100);
-/// How often to look whether a learnt endpoint is still needed.
+/// How often to check whether a discovered endpoint is still needed.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Asks the cluster for its nodes again and again, until `stop`.
+/// Polls the cluster for its members until `stop` is cancelled.
 pub(crate) async fn run(endpoints: Arc<Endpoints>, options: ClientOptions, spawner: Spawner, stop: CancellationToken) {
     let mut discovery = Discovery {
         endpoints: endpoints.clone(),
@@ -75,14 +76,14 @@ struct Discovery {
     options: ClientOptions,
     spawner: Spawner,
     stop: CancellationToken,
-    /// The cluster that the learnt endpoints belong to.
+    /// The cluster that the discovered endpoints belong to.
     cluster_id: String,
-    /// The addresses of all nodes, as they were told last.
+    /// The addresses of all nodes, as last reported.
     known_addresses: Vec<String>,
 }
 
 impl Discovery {
-    /// Waits until a node has another address, for `wait` at most. Returns whether the node that was asked has answered.
+    /// Waits up to `wait` for a node's address to change. Returns whether the polled node responded.
     async fn poll_members(&mut self, wait: Duration) -> bool {
         let Some((endpoint, channel)) = self.endpoints.pick_for_discovery() else { return false };
         let wait = if self.known_addresses.is_empty() { Duration::ZERO } else { jitter(wait) };
@@ -106,7 +107,8 @@ impl Discovery {
 
     fn apply_status(&mut self, endpoint: usize, status: StatusResponse) {
         if status.cluster_id != self.cluster_id {
-            // What this client holds is in the cluster that it uses now. So another one counts only after that is gone.
+            // This client's locks are in the cluster that it currently uses, so switch to another only once that
+            // cluster is unreachable.
             if status.cluster_id.is_empty() || self.endpoints.has_connected_discovered() {
                 return;
             }
@@ -131,7 +133,6 @@ impl Discovery {
     }
 }
 
-/// A learnt endpoint.
 struct DiscoveredEndpoint {
     endpoints: Arc<Endpoints>,
     index: usize,
@@ -171,7 +172,7 @@ impl DiscoveredEndpoint {
         }
     }
 
-    /// Opens a stream, if a node of the same cluster is there.
+    /// Opens a stream, provided that the node belongs to the same cluster.
     async fn open(
         &self,
         operations: mpsc::Receiver<leasehold_proto::v1::Operation>,
@@ -179,7 +180,8 @@ impl DiscoveredEndpoint {
         let (dialer, timeout) = (&self.options.dialer, self.options.connect_timeout);
         let address = self.endpoints.address(self.index);
         let (inbound, channel) = transport::open(dialer, &address, timeout, operations).await?;
-        // If another node answered this than the one with the stream, their connection broke, and so did the stream.
+        // This uses the stream's connection. A different node can respond only if that connection broke, which also
+        // ends the stream.
         let status = transport::status_on_channel(channel.clone(), timeout).await?;
         if status.cluster_id == self.cluster_id {
             Ok((inbound, channel))
@@ -188,7 +190,7 @@ impl DiscoveredEndpoint {
         }
     }
 
-    /// Ends the stream once configured endpoints serve again and nobody uses it. It never returns.
+    /// Closes the stream once it is idle and a configured endpoint is available again. Never returns.
     async fn close_when_idle(&self, stream: &Stream) {
         loop {
             sleep(IDLE_CHECK_INTERVAL).await;

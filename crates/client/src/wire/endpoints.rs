@@ -1,8 +1,8 @@
-//! The nodes of the cluster as the client sees them, and which of them it uses.
+//! The client's view of the cluster's nodes, and the choice of which one to use.
 //!
-//! Configured endpoints come first. The others were learnt from the cluster (`discovery`). They are used only while no
-//! configured one serves, because the client may not be able to reach them. Single IP addresses of a configured host
-//! name (`pinned`) count as configured. Among the configured endpoints, the leader comes first (`leader`).
+//! Configured endpoints are preferred. Discovered endpoints (`discovery`) are used only while no configured one is
+//! available, because they may be unreachable from the client. The individual IP addresses of a configured host name
+//! (`pinned`) count as configured. Among the configured endpoints, the leader is preferred (`leader`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,30 +27,30 @@ use crate::wire::link;
 use crate::wire::pinned::{self, PinnedConnector};
 use crate::wire::stream::Stream;
 
-/// After so many answers in a row that come from no node, an endpoint counts as something else. One is not enough: a
-/// proxy may answer for a node that is just starting.
+/// After this many consecutive permanent failures, an endpoint is assumed not to be a usable node. One is not enough,
+/// because a proxy may respond on behalf of a node that is still starting.
 const PERMANENT_FAILURES_MAX: u32 = 5;
-/// The most endpoints that are learnt. A cluster has a handful of nodes.
+/// The maximum number of discovered endpoints. A cluster has only a few nodes.
 const DISCOVERED_ENDPOINTS_MAX: usize = 16;
-/// The most connections to single IP addresses of host names.
+/// The maximum number of connections to individual IP addresses of host names.
 const PINNED_ENDPOINTS_MAX: usize = 8;
 
-/// The endpoints, and which of them can be used now.
+/// The endpoints and their current availability.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
-    /// The endpoints in the options, then room for pinned ones, then room for those that are learnt.
+    /// The endpoints listed in the options, followed by slots for pinned endpoints, then slots for discovered ones.
     slots: Vec<EndpointSlot>,
-    /// The number of endpoints in the options.
+    /// The number of endpoints listed in the options.
     listed_count: usize,
-    /// The index of the first learnt slot.
+    /// The index of the first slot for discovered endpoints.
     discovered_start: usize,
-    /// No slot from this one on was ever taken.
+    /// Slots from this index on have never been used.
     slots_end: AtomicUsize,
-    /// The first endpoint to use. It is random, so the clients spread over the nodes.
+    /// The first endpoint to try, chosen at random to spread clients across the nodes.
     start: usize,
-    /// Counts the changes of all slots.
+    /// Incremented whenever a slot changes.
     changes: watch::Sender<u64>,
-    /// The cluster of the configured endpoints, once a node has told it.
+    /// The cluster of the configured endpoints, once a node has reported it.
     cluster_id: Mutex<Option<String>>,
 }
 
@@ -64,15 +64,15 @@ struct EndpointState {
     /// The IP address of a pinned endpoint.
     ip: Option<IpAddr>,
     live: Option<LiveStream>,
-    /// The role that the node reported last on this stream.
+    /// The role that the node last reported on this stream.
     is_leader: Option<bool>,
-    /// Why there is no stream.
+    /// The reason why there is no stream.
     last_error: Option<String>,
-    /// How often in a row something else than a node has answered.
+    /// The number of consecutive failures that a retry cannot fix, such as a response from a server that is not a node.
     permanent_failures: u32,
-    /// Whether it failed a call since another one did. Then others are used first.
+    /// Set when a call to this endpoint fails. Other endpoints are then preferred.
     demoted: bool,
-    /// Ends the task of a learnt endpoint.
+    /// Cancelled to stop the task of a discovered endpoint.
     stop_task: CancellationToken,
 }
 
@@ -80,12 +80,12 @@ struct EndpointState {
 #[derive(Debug, Clone)]
 pub(crate) struct LiveStream {
     pub(crate) stream: Arc<Stream>,
-    /// None in tests without a network.
+    /// `None` in tests without a network.
     pub(crate) channel: Option<AuthChannel>,
 }
 
 impl Endpoints {
-    /// Starts to connect to all that are configured, with one task each, until `stop`.
+    /// Spawns one task per configured endpoint, which keeps it connected until `stop` is cancelled.
     pub(crate) fn start(options: &ClientOptions, spawner: &Spawner, stop: &CancellationToken) -> Arc<Self> {
         assert!(!options.endpoints.is_empty(), "options were validated");
         let has_names = options.endpoints.iter().any(|address| pinned::is_host_name(address));
@@ -127,7 +127,7 @@ impl Endpoints {
         }
     }
 
-    /// One endpoint with a stream that is already there.
+    /// Creates a single endpoint from an existing stream.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn from_stream(stream: Arc<Stream>) -> Arc<Self> {
         let endpoints = Self::new(&[String::new()], 0, 0);
@@ -135,13 +135,13 @@ impl Endpoints {
         Arc::new(endpoints)
     }
 
-    /// Returns a live stream. Configured endpoints come before learnt ones, and demoted ones after both. It takes the
-    /// endpoint to `avoid` only if there is no other.
+    /// Returns a live stream, preferring configured endpoints, then discovered ones, then demoted ones. Uses `avoid`
+    /// only if there is no alternative.
     pub(crate) fn pick(&self, avoid: Option<usize>) -> Option<Arc<Stream>> {
         self.pick_excluding(&BTreeSet::new(), avoid)
     }
 
-    /// Does the same without these endpoints.
+    /// Like `pick`, but skips the `excluded` endpoints.
     pub(crate) fn pick_excluding(&self, excluded: &BTreeSet<usize>, avoid: Option<usize>) -> Option<Arc<Stream>> {
         self.select_best(self.all_indices().filter(|index| !excluded.contains(index)), avoid, |live| {
             live.stream.clone()
@@ -177,7 +177,7 @@ impl Endpoints {
         best.map(|(_, value)| value)
     }
 
-    /// The place of an endpoint in the order in which this client uses them.
+    /// Returns the position of an endpoint in this client's order of preference.
     fn preference_rank(&self, index: usize) -> usize {
         if self.is_pinned(index) {
             return index;
@@ -194,17 +194,17 @@ impl Endpoints {
         (self.listed_count..self.discovered_start).contains(&index)
     }
 
-    /// Returns the endpoint that gets new operations.
+    /// Returns the endpoint that new operations are sent to.
     pub(crate) fn active_endpoint(&self) -> Option<usize> {
         self.select_best(self.all_indices(), None, |live| live.stream.endpoint)
     }
 
-    /// Returns whether the node in use is the leader, or `None` if it has not reported its role.
+    /// Returns whether the active endpoint is the leader, or `None` if it has not reported its role.
     pub(crate) fn is_active_endpoint_leader(&self) -> Option<bool> {
         self.slots[self.active_endpoint()?].0.lock().is_leader
     }
 
-    /// Records the role in a node's response. A node that newly reports leadership is no longer demoted.
+    /// Records the role from a node's response. A node that newly reports leadership is no longer demoted.
     pub(crate) fn record_role(&self, endpoint: usize, is_leader: bool) {
         let mut slot = self.slots[endpoint].0.lock();
         if slot.is_leader.replace(is_leader) == Some(is_leader) {
@@ -215,7 +215,7 @@ impl Endpoints {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Forgets the roles of the configured nodes that are not in use, and pings them to learn their current ones.
+    /// Clears the roles of the inactive configured nodes, and pings them to get their current roles.
     pub(crate) fn probe_roles(&self, namespace: &str) {
         let active_endpoint = self.active_endpoint();
         for index in (0..self.discovered_start).filter(|index| Some(*index) != active_endpoint) {
@@ -235,8 +235,8 @@ impl Endpoints {
             .all(|slot| slot.live.is_some() || slot.last_error.is_some())
     }
 
-    /// Reserves a slot for one IP address of `address`, until [`Endpoints::free`]. Returns `None` if the IP address
-    /// already has one, or if none is free.
+    /// Reserves a slot for one IP address of `address`, until [`Endpoints::free_slot`] is called. Returns `None` if the
+    /// IP address already has a slot, or if no slot is free.
     pub(crate) fn pin(&self, address: &str, ip: IpAddr) -> Option<usize> {
         let mut slots: Vec<_> =
             self.slots[self.listed_count..self.discovered_start].iter().map(|slot| slot.0.lock()).collect();
@@ -252,8 +252,8 @@ impl Endpoints {
         index >= self.discovered_start
     }
 
-    /// Returns the endpoint to ask for the state of the cluster, with its connection. A configured one comes first even
-    /// if it was demoted: its answer may show that it serves again.
+    /// Returns the endpoint to poll for the cluster status, with its connection. A configured endpoint is preferred
+    /// even if it is demoted, because its response may show that it has recovered.
     pub(crate) fn pick_for_discovery(&self) -> Option<(usize, AuthChannel)> {
         let extract = |live: &LiveStream| Some((live.stream.endpoint, live.channel.clone()?));
         self.select_best(0..self.discovered_start, None, extract)
@@ -261,7 +261,7 @@ impl Endpoints {
             .flatten()
     }
 
-    /// Returns whether an endpoint among these has a stream and was not demoted.
+    /// Returns whether any of these endpoints has a stream and is not demoted.
     fn is_any_available(&self, mut indices: impl Iterator<Item = usize>) -> bool {
         indices.any(|index| {
             let state = self.slots[index].0.lock();
@@ -269,35 +269,32 @@ impl Endpoints {
         })
     }
 
-    /// Returns whether learnt endpoints can be left alone.
     pub(crate) fn has_available_configured(&self) -> bool {
         self.is_any_available(0..self.discovered_start)
     }
 
-    /// Returns whether there is a stream to a learnt endpoint.
     pub(crate) fn has_connected_discovered(&self) -> bool {
         (self.discovered_start..self.slots.len()).any(|index| self.slots[index].0.lock().live.is_some())
     }
 
-    /// Returns whether no endpoint serves, so that another one is needed.
     pub(crate) fn is_none_available(&self) -> bool {
         !self.is_any_available(self.all_indices())
     }
 
-    /// Waits until something is true of the endpoints.
+    /// Waits until `condition` holds, checking it after every change to the endpoints.
     pub(crate) async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
-        // This cannot fail, because `self` has the sender.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.changes.subscribe().wait_for(|_| condition(self)).await;
     }
 
-    /// Returns how many learnt endpoints this client tries before this one.
+    /// Returns the number of discovered endpoints that this client tries before this one.
     pub(crate) fn discovered_rank(&self, endpoint: usize) -> u32 {
         let known =
             (self.discovered_start..self.slots.len()).filter(|index| !self.slots[*index].0.lock().address.is_empty());
         known.map(|index| u32::from(self.preference_rank(index) < self.preference_rank(endpoint))).sum()
     }
 
-    /// Does the same as [`Endpoints::pick`], but waits for a stream, for `bound` at most.
+    /// Like [`Endpoints::pick`], but waits up to `timeout` for a stream.
     pub(crate) async fn wait_for_stream(&self, avoid: Option<usize>, timeout: Duration) -> Option<Arc<Stream>> {
         if let Some(stream) = self.pick(avoid) {
             return Some(stream);
@@ -320,7 +317,7 @@ impl Endpoints {
         .flatten()
     }
 
-    /// Returns whether all of them are something else than nodes. Waiting does not change that.
+    /// Returns whether every endpoint has failed in a way that waiting cannot fix.
     fn have_all_failed_permanently(&self) -> bool {
         self.all_indices().map(|index| self.slots[index].0.lock()).all(|slot| {
             // A free slot has no address.
@@ -328,13 +325,13 @@ impl Endpoints {
         })
     }
 
-    /// Uses others first from now on if this endpoint is in use.
+    /// Deprioritizes this endpoint, if it is the active one.
     pub(crate) fn demote(&self, endpoint: usize) {
         if self.active_endpoint() != Some(endpoint) {
             return;
         }
         self.slots[endpoint].0.lock().demoted = true;
-        // If all have failed, the one that failed last is the last one to try again.
+        // If all endpoints have failed, retry the others before the one that failed most recently.
         if self.is_none_available() {
             let others = self.slots.iter().enumerate().filter(|(index, _)| *index != endpoint);
             others.for_each(|(_, slot)| slot.0.lock().demoted = false);
@@ -342,18 +339,18 @@ impl Endpoints {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Notes that an endpoint serves again.
     pub(crate) fn clear_demotion(&self, endpoint: usize) {
         self.slots[endpoint].0.lock().demoted = false;
     }
 
-    /// Returns whether the client uses this cluster, or none yet. A node may not tell its cluster.
+    /// Returns whether `cluster` matches the recorded cluster id, recording it if there is none yet. A node that
+    /// reports no cluster id always matches.
     pub(crate) fn check_or_set_cluster_id(&self, cluster: Option<&String>) -> bool {
         let mut known = self.cluster_id.lock();
         cluster.is_none_or(|cluster| known.get_or_insert_with(|| cluster.clone()) == cluster)
     }
 
-    /// From now on the client uses the cluster that it finds next.
+    /// Makes the client accept the next cluster that it connects to.
     pub(crate) fn clear_cluster_id(&self) {
         *self.cluster_id.lock() = None;
     }
@@ -367,12 +364,11 @@ impl Endpoints {
         unpinned.map(|index| self.address(index)).filter(|address| !address.is_empty()).collect()
     }
 
-    /// Returns why this endpoint cannot be used, in words.
     pub(crate) fn last_error(&self, endpoint: usize) -> Option<String> {
         self.slots[endpoint].0.lock().last_error.clone()
     }
 
-    /// Returns why no endpoint can be used, in words.
+    /// Describes why each endpoint is unusable, for error messages.
     pub(crate) fn describe_errors(&self) -> String {
         let describe = |index: usize| {
             let slot = self.slots[index].0.lock();
@@ -399,8 +395,9 @@ impl Endpoints {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Takes these addresses in place of the learnt ones before. Those with a live stream stay until it ends. Returns
-    /// the new ones, with the token that ends their tasks. A task calls [`Endpoints::free`] at its end.
+    /// Replaces the discovered endpoints with `addresses`. Those with a live stream are kept until it ends. Returns the
+    /// new endpoints, each with the token that stops its task. Each task must call [`Endpoints::free_slot`] when it
+    /// exits.
     pub(crate) fn set_discovered(
         &self,
         mut addresses: BTreeSet<String>,
@@ -427,7 +424,7 @@ impl Endpoints {
         added
     }
 
-    /// Makes room for another learnt or pinned endpoint.
+    /// Frees the slot of a discovered or pinned endpoint, and closes its stream.
     pub(crate) fn free_slot(&self, endpoint: usize) {
         let slot = std::mem::take(&mut *self.slots[endpoint].0.lock());
         if let Some(live) = slot.live {
@@ -462,7 +459,7 @@ mod tests {
             endpoints.demote(first);
             let second = picked_index(&endpoints);
             assert_ne!(second, first, "{start} is the first");
-            // If two calls failed at the same endpoint, the second one says nothing new.
+            // A second failure at the same endpoint changes nothing.
             endpoints.demote(first);
             assert_eq!(picked_index(&endpoints), second);
             endpoints.demote(second);

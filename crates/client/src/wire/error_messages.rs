@@ -1,4 +1,4 @@
-//! Messages for failures that do not come from a node: proxies, other servers, and closed connections.
+//! Error messages for failures that do not originate from a node: proxies, other servers, and closed connections.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -12,7 +12,7 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{Response, StatusCode};
 use tonic::{Code, Status};
 
-/// Another program listens on the port.
+/// Reported when another kind of server is listening on the port.
 pub(crate) const WRONG_PORT_MESSAGE: &str = "not a Leasehold client port: use the node's --listen address (port 7400 by default), not its peer, HTTP or Redis address";
 const NODE_REQUIRES_TLS_MESSAGE: &str = "the node requires TLS: specify the cluster's secret (--secret-file, LEASEHOLD_SECRET_FILE) or CA certificate (--tls-ca, LEASEHOLD_TLS_CA)";
 const PROXY_REQUIRES_TLS_MESSAGE: &str =
@@ -45,7 +45,7 @@ impl<S: Service<R, Response = Response<B>>, R, B> Service<R> for WithHttpStatus<
     }
 }
 
-/// Describes a response through [`WithHttpStatus`] that is not gRPC.
+/// Describes a non-gRPC response that was received through [`WithHttpStatus`].
 pub(crate) fn describe_non_grpc_response<T>(response: &tonic::Response<T>) -> String {
     explain_http_status(response.extensions().get().copied().unwrap_or(StatusCode::OK)).message().to_owned()
 }
@@ -72,8 +72,8 @@ pub(crate) fn describe_status_with_diagnosis(status: &Status, diagnosis: &Diagno
     }
 }
 
-/// Replaces a status that the gRPC library made up with one that names the cause. Its code is `Unavailable` if the
-/// request had no effect, and `Unknown` if it may have had one. Returns `None` for a status that the server sent.
+/// Replaces a status that the gRPC library synthesized with one that names the cause. The new code is `Unavailable` if
+/// the request had no effect, and `Unknown` if it may have had one. Returns `None` for a status that the server sent.
 pub(crate) fn explain_status(status: &Status, diagnosis: &Diagnosis) -> Option<Status> {
     if is_tls_required(status) {
         return Some(Status::unavailable(NODE_REQUIRES_TLS_MESSAGE));
@@ -109,7 +109,7 @@ pub(crate) fn is_dial_timeout(error: &(dyn Error + 'static)) -> bool {
     is_caused_by(error, &[ErrorKind::TimedOut]) && ResolveError::find(error).is_none()
 }
 
-/// Returns whether the status stands for an HTTP response that was not gRPC.
+/// Returns whether the status was derived from a non-gRPC HTTP response.
 pub(crate) fn has_http_status(status: &Status) -> bool {
     http_status(status).is_some()
 }
@@ -120,7 +120,7 @@ fn is_caused_by(error: &(dyn Error + 'static), kinds: &[ErrorKind]) -> bool {
     causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).any(|cause| kinds.contains(&cause.kind()))
 }
 
-/// Returns the HTTP status of a response that was not gRPC. tonic has it only in its message.
+/// Returns the HTTP status of a non-gRPC response. tonic exposes it only in the message text.
 fn http_status(status: &Status) -> Option<StatusCode> {
     let message = status.message();
     let rest = match message.strip_prefix("protocol error: received message with invalid compression flag") {

@@ -1,7 +1,7 @@
-//! What a watch tells, across reconnects, nodes and failover.
+//! The items of a watch, across reconnects and failover.
 //!
-//! A feed resumes from the last revision that it has taken in. It takes in a whole answer or nothing of it, so it skips
-//! nothing and repeats nothing. If the cluster no longer remembers what followed, the feed tells of a gap.
+//! A feed resumes from the last revision that it has processed. Each response is processed atomically, so no event is
+//! skipped or repeated. If the cluster no longer retains the events after that revision, the feed reports a gap.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::wire::connection::Connection;
 use crate::wire::retry_decision::{RetryDecision, RetryableError};
 use crate::wire::subscription::Subscription;
 
-/// How long a feed waits for a usable node before it looks again.
+/// How long a feed waits for a usable node before it retries.
 const STREAM_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// If some nodes have forgotten what followed, the feed waits this long for the others to find a leader. It is longer
-/// than an election takes.
+/// If some nodes no longer retain the needed events, how long to wait for the others to find a leader before reporting
+/// a gap. Longer than an election takes.
 const GAP_REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An event on a watched lock or session, or on the watch itself.
@@ -49,31 +49,29 @@ pub enum WatchItem {
     Progress(Revision),
 }
 
-/// Orders revisions as they are in the log.
+/// Returns a key that sorts revisions in log order.
 fn sort_key(revision: Revision) -> (u64, u32) {
     (revision.index, revision.ordinal)
 }
 
-/// A watch that resumes by itself.
+/// A watch that resumes automatically.
 #[derive(Debug)]
 pub(crate) struct WatchFeed {
     connection: Arc<Connection>,
     namespace: String,
     target: Option<Target>,
-    /// Everything up to here is taken in.
+    /// All events up to and including this revision have been received.
     resume_after: Option<Revision>,
-    /// The revision before a gap whose end is not known yet.
+    /// The last revision before a gap whose end is not known yet.
     gap_start: Option<Revision>,
     started: bool,
     subscription: Option<Subscription>,
-    /// Whether the present subscription has had no answer yet.
     awaiting_first_response: bool,
-    /// The endpoint that failed last.
     last_failed_endpoint: Option<usize>,
-    /// The endpoints that no longer know what followed `after`. A node that was restarted remembers less than the
-    /// others.
+    /// The endpoints that no longer retain the events after `resume_after`. A restarted node retains fewer events than
+    /// the others.
     compacted_endpoints: BTreeSet<usize>,
-    /// Since when there is such an endpoint.
+    /// The time at which `compacted_endpoints` became non-empty.
     compacted_since: Moment,
     backoff: Backoff,
     retry_at: Option<Moment>,
@@ -105,8 +103,8 @@ impl WatchFeed {
         }
     }
 
-    /// Returns the next item. After an error there are no more: the client was closed, or the watch was refused.
-    /// Dropping the future loses nothing.
+    /// Returns the next item. An error is final: the client was closed, or the watch was rejected. This method is
+    /// cancel safe.
     pub(crate) async fn next(&mut self) -> Result<WatchItem, Error> {
         loop {
             if let Some(item) = self.buffered.pop_front() {
@@ -121,13 +119,12 @@ impl WatchFeed {
         }
     }
 
-    /// Takes all items that are there, without waiting.
     pub(crate) fn drain_buffered(&mut self) -> impl Iterator<Item = WatchItem> {
         self.buffered.drain(..)
     }
 
-    /// Returns whether there are more events of this revision. An event that concerns several locks comes once for
-    /// each.
+    /// Returns whether more events with this revision are buffered. A change that affects several locks produces one
+    /// event per lock.
     pub(crate) fn has_more_events_at(&self, revision: Revision) -> bool {
         matches!(self.buffered.front(), Some(WatchItem::Event(event)) if event.revision == Some(revision))
     }
@@ -156,7 +153,7 @@ impl WatchFeed {
             Some(stream) => stream,
             None => match endpoints.wait_for_stream(self.last_failed_endpoint, STREAM_WAIT_TIMEOUT).await {
                 Some(stream) => stream,
-                // If all of them are something else than nodes, this comes at once.
+                // Back off, because the wait returns immediately if all endpoints have failed permanently.
                 None => return self.schedule_retry(Duration::ZERO),
             },
         };
@@ -218,8 +215,8 @@ impl WatchFeed {
             self.drop_subscription(Duration::ZERO);
             return Ok(());
         }
-        // A watch that has begun was cut off, perhaps because its reader was slow. It can go on, but a new watch is
-        // told what is wrong.
+        // A running watch that was cut off, perhaps because its reader was slow, can resume. For a new watch, the error
+        // is returned to the caller.
         let can_resume = self.started && code == Code::ResourceExhausted;
         match RetryDecision::from(error) {
             RetryDecision::Fail(rejection) if !can_resume => Err(AttemptTracker::new(false).rejection_error(rejection)),
@@ -228,13 +225,14 @@ impl WatchFeed {
                 Ok(())
             }
             RetryDecision::Retry(RetryableError { retry_after, .. }) => {
-                // The node may have been cut off for hours, while the others went on.
+                // Do not wait indefinitely: the node may have been partitioned for hours while the others made
+                // progress.
                 let stalled_for = self.connection.clock.now().since(self.compacted_since);
                 if !self.compacted_endpoints.is_empty() && stalled_for >= GAP_REPORT_TIMEOUT {
                     self.mark_endpoint_compacted();
                 }
-                // Every next request tries another node first. If only this feed avoided the last node, it would go
-                // back and forth between two that are cut off.
+                // Demote the node for all requests. If this feed only avoided the last node, it could alternate between
+                // two partitioned nodes.
                 if let Some(subscription) = &self.subscription {
                     self.connection.endpoints.demote(subscription.endpoint());
                 }
@@ -244,7 +242,7 @@ impl WatchFeed {
         }
     }
 
-    /// Notes that the present endpoint will not tell what followed. If no other one may know, there is a gap.
+    /// Records that the current endpoint cannot supply the needed events. If no other endpoint is left, starts a gap.
     fn mark_endpoint_compacted(&mut self) {
         self.compacted_endpoints.extend(self.subscription.as_ref().map(Subscription::endpoint));
         if self.connection.endpoints.pick_excluding(&self.compacted_endpoints, None).is_none() {
@@ -258,7 +256,7 @@ impl WatchFeed {
         if let Some(subscription) = self.subscription.take() {
             self.last_failed_endpoint = Some(subscription.endpoint());
         }
-        // A watch that has had an answer is resumed at once.
+        // A watch that has received a response is resumed immediately.
         if self.awaiting_first_response || !min_delay.is_zero() {
             self.schedule_retry(min_delay);
         }
@@ -281,7 +279,7 @@ mod tests {
     use crate::wire::endpoints::Endpoints;
     use crate::wire::error_messages::WRONG_PORT_MESSAGE;
 
-    /// A poll that does not end would hold a thread of the program, and with it whatever ends the program.
+    /// A poll that never yields would block a runtime thread, and with it the program's shutdown.
     #[test]
     fn watch_does_not_spin_when_all_endpoints_fail_permanently() {
         let (done, ended) = std::sync::mpsc::channel();

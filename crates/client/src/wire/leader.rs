@@ -1,7 +1,7 @@
 //! Finds the leader among the configured endpoints, because a follower adds a round trip to every operation.
 //!
-//! Every response reports whether its node is the leader, and [`Endpoints`] prefers one that does. This task only
-//! makes the idle nodes respond. No operation waits for it.
+//! Every response reports whether its node is the leader, and [`Endpoints`] prefers a node that is. This task only
+//! pings the idle nodes so that they report their roles. No operation waits for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::runtime::{sleep, with_timeout};
 use crate::wire::endpoints::Endpoints;
 use crate::wire::pinned::PinnedConnector;
 
-/// The interval between searches. It doubles while none finds the leader.
+/// The initial interval between searches. It doubles after each search that finds no leader.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// How long the open streams have to report a leader before new connections are opened.
+/// How long to wait for an open stream to report a leader before opening new connections.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Searches whenever the node in use reports that it is a follower, until `stop`.
+/// Searches for the leader whenever the active endpoint reports that it is a follower, until `stop` is cancelled.
 pub(crate) async fn track_leader(
     endpoints: Arc<Endpoints>,
     pinned: PinnedConnector,
@@ -36,7 +36,7 @@ pub(crate) async fn track_leader(
             }
             if with_timeout(interval, wait_for_leader()).await.is_some() {
                 interval = INTERVAL_MIN;
-                // A leader that responds to pings but fails operations must not be restored at once.
+                // A leader that responds to pings but fails operations must not be reinstated immediately.
                 sleep(INTERVAL_MIN).await;
             } else {
                 interval = (interval * 2).min(INTERVAL_MAX);

@@ -18,14 +18,14 @@ use crate::wire::error_messages;
 use crate::wire::stream::Stream;
 use crate::wire::transport::{self, InboundStream};
 
-/// How often to look at a stream with work under way.
+/// How often to check the liveness of a stream that has calls in flight.
 const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// After this silence, the node is asked for a sign of life.
+/// The node is pinged after this long without a response.
 const PING_AFTER_SILENCE: Duration = Duration::from_millis(500);
-/// If a ping has no answer after this time, the node is gone or stopped.
+/// A node that does not respond to a ping within this time is considered dead or hung.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Keeps the stream of a configured endpoint open until `stop`.
+/// Keeps the stream to a configured endpoint open, reconnecting as needed, until `stop` is cancelled.
 pub(crate) async fn maintain_stream(
     endpoints: Arc<Endpoints>,
     index: usize,
@@ -54,8 +54,8 @@ pub(crate) async fn maintain_stream(
     }
 }
 
-/// Opens the stream of a configured endpoint. Its name may lead elsewhere by now, and its last known address may be that
-/// of another cluster. So the client goes to another cluster than before only if name servers confirm the address.
+/// Opens the stream to a configured endpoint. Its host name may have moved, and its cached address may now belong to
+/// another cluster. The client therefore switches clusters only if a fresh DNS lookup confirms the address.
 async fn open(
     endpoints: &Endpoints,
     index: usize,
@@ -72,7 +72,7 @@ async fn open(
     Err("the node belongs to another cluster".to_owned())
 }
 
-/// Offers a stream to callers until it ends, or until `stop`.
+/// Makes a stream available to callers until it ends or `stop` is cancelled.
 pub(crate) async fn run_stream(
     endpoints: &Endpoints,
     live: LiveStream,
@@ -93,7 +93,7 @@ pub(crate) async fn run_stream(
     stream.close();
 }
 
-/// Delivers answers until the stream ends or the node gives no sign of life. Returns which of them happened.
+/// Delivers responses until the stream ends or the node stops responding. Returns the reason.
 async fn receive_loop(
     endpoints: &Endpoints,
     stream: &Stream,
@@ -110,7 +110,8 @@ async fn receive_loop(
             biased;
             frame = responses.message() => match frame {
                 Ok(Some(mut frame)) if frame.answers.iter().any(is_denied) && bearer.is_replaced() => {
-                    // Nothing was done. Without an answer, the callers ask again, on a stream with the new token.
+                    // The denied operations had no effect. Discard their responses, so that the callers retry on a
+                    // stream with the new token.
                     frame.answers.retain(|answer| !is_denied(answer));
                     stream.deliver(frame);
                     return "the client's access token changed".to_owned();
@@ -128,7 +129,7 @@ async fn receive_loop(
             },
             () = stream.wait_until_closed() => return "the stream is no longer needed".to_owned(),
             () = stream.wait_until_busy(), if !busy => {
-                // Before this, nothing was asked. So the silence says nothing about the node.
+                // Restart the timer, because silence on an idle stream does not indicate a failure.
                 last_response_at = clock.now();
                 ping_sent_at = None;
             }

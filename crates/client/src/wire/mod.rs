@@ -1,7 +1,7 @@
-//! The connection to the cluster: a stream to each node, calls that are sent until they are answered, and watches.
+//! The connection to the cluster: one stream per node, calls with retries, and watches.
 //!
-//! This folder knows nodes and messages, but not what the client holds. It may use only the small modules next to the
-//! folders, such as `error`, `clock` and `ids`.
+//! This module deals with nodes and messages, not with the locks that the client holds. It may depend only on the small
+//! top-level modules, such as `error`, `clock` and `ids`.
 
 pub(crate) mod attempts;
 pub(crate) mod backoff;

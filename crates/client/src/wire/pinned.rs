@@ -1,8 +1,8 @@
-//! Connections to the single IP addresses of a configured host name.
+//! Connections to the individual IP addresses of a configured host name.
 //!
-//! A name's own connection goes to the first address that accepts it, and a hung node still accepts. So when that
-//! connection fails or leads to a follower, each address gets a stream of its own, and is judged by its responses. The
-//! streams that are not used are closed again.
+//! A connection by name goes to the first address that accepts it, and a hung node still accepts connections. When that
+//! connection fails or leads to a follower, the client therefore opens a separate stream to each address, and ranks
+//! them by their responses. Unused streams are closed again.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::wire::{link, transport};
 
 /// How long the first connection to a name may take before its other addresses are tried.
 const FIRST_CONNECT_DELAY: Duration = Duration::from_millis(250);
-/// After this time, the last known addresses are used.
+/// If a lookup takes longer than this, the cached addresses are used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// How often to check whether a stream is still used.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,7 +51,7 @@ impl PinnedConnector {
         Self { endpoints, options, spawner, stop }
     }
 
-    /// Connects to all addresses whenever no configured endpoint serves, until the client stops.
+    /// Connects to all addresses whenever no configured endpoint is available, until the client stops.
     pub(crate) async fn connect_on_failure(self) {
         let connecting = async {
             with_timeout(FIRST_CONNECT_DELAY, self.endpoints.wait_until(Endpoints::all_listed_tried)).await;
@@ -61,7 +61,7 @@ impl PinnedConnector {
                     backoff.reset();
                     self.endpoints.wait_until(|endpoints| !endpoints.has_available_configured()).await;
                 }
-                // The reconnects of the names themselves keep their addresses current.
+                // No lookup is needed here, because reconnecting by name already refreshes the addresses.
                 self.connect();
                 sleep(backoff.next_delay()).await;
             }
@@ -76,7 +76,7 @@ impl PinnedConnector {
         self.connect();
     }
 
-    /// Starts a connection to each address that has none, for the names that have several.
+    /// For each name with several addresses, connects to those that have no connection yet.
     fn connect(&self) {
         let known = self.options.dialer.hosts().known();
         for address in &self.options.endpoints {
@@ -95,7 +95,7 @@ impl PinnedConnector {
         }
     }
 
-    /// Offers a stream in slot `index` until it fails or is no longer used.
+    /// Makes a stream available in slot `index` until it fails or is no longer used.
     async fn serve(&self, index: usize, dialer: Dialer) {
         let Self { endpoints, options, stop, .. } = self;
         let address = endpoints.address(index);
@@ -115,7 +115,8 @@ impl PinnedConnector {
         }
     }
 
-    /// Never returns: ending the stream ends [`link::hold`].
+    /// Closes the stream once it is idle and not the active endpoint. Never returns: closing the stream ends
+    /// [`link::run_stream`] instead.
     async fn close_when_idle(&self, stream: &Stream) {
         loop {
             sleep(IDLE_CHECK_INTERVAL).await;

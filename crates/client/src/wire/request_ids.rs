@@ -1,4 +1,4 @@
-//! This client instance as the cluster knows it: a random id, a counter, and the requests without an answer.
+//! Request ids: a random client id and a counter, plus the set of requests that are awaiting a response.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::error::Error;
 /// The maximum number of acquires that one client can have in flight.
 pub const ACQUIRES_MAX: usize = 65_536;
 
-/// Makes request ids, and remembers which have no answer yet.
+/// Allocates request ids, and tracks which are still awaiting a response.
 #[derive(Debug)]
 pub(crate) struct RequestIdAllocator {
     client_id: u64,
@@ -27,11 +27,12 @@ struct Counters {
 
 impl RequestIdAllocator {
     pub(crate) fn new() -> Self {
-        // Zero would mean that there is no instance.
+        // Zero would mean "no client id".
         Self { client_id: random::rng().random_range(1..=u64::MAX), counters: Mutex::default() }
     }
 
-    /// Returns a new request id. It counts as unanswered until [`RequestIdAllocator::answered`].
+    /// Allocates the counter of a new request id. It counts as unanswered until [`RequestIdAllocator::mark_answered`]
+    /// is called.
     pub(crate) fn allocate(&self) -> Result<u64, Error> {
         let mut counters = self.counters.lock();
         if counters.unanswered.len() >= ACQUIRES_MAX {
@@ -43,12 +44,12 @@ impl RequestIdAllocator {
         Ok(counter)
     }
 
-    /// Notes that the request will not be sent again: its effect is known, cancelled or given up.
+    /// Records that the request will not be sent again: it has completed, or was cancelled or abandoned.
     pub(crate) fn mark_answered(&self, counter: u64) {
         self.counters.lock().unanswered.remove(&counter);
     }
 
-    /// Returns the lowest counter without an answer. If there is none, it returns 0, which has no effect.
+    /// Returns the lowest unanswered counter, or 0 (which the cluster ignores) if there is none.
     pub(crate) fn lowest_unanswered(&self) -> u64 {
         self.counters.lock().unanswered.first().copied().unwrap_or(0)
     }

@@ -11,21 +11,21 @@ use crate::wire::attempts::Rejection;
 /// The reason that a node returns if the token to be converted is no longer current.
 const NOT_HELD_REASON: &str = "NOT_HELD";
 
-/// What to do about an error that a node returned.
+/// The action to take on an error that a node returned.
 #[derive(Debug)]
 pub(crate) enum RetryDecision {
     /// Do not retry.
     Fail(Rejection),
-    /// Send the request again, to another node.
+    /// Retry on another node.
     Retry(RetryableError),
 }
 
-/// An attempt that failed, and is worth repeating.
+/// The error of an attempt that can be retried.
 #[derive(Debug)]
 pub(crate) struct RetryableError {
     /// Whether the attempt may have been applied.
     pub(crate) outcome_unknown: bool,
-    /// How long the node advises to wait, or zero.
+    /// The retry delay that the node suggested, or zero.
     pub(crate) retry_after: Duration,
     pub(crate) reason: String,
     pub(crate) message: String,

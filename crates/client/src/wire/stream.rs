@@ -1,4 +1,4 @@
-//! One live `Connect` stream to one node. Operations go out, and answers come back in any order.
+//! One live `Connect` stream to one node. Operations are multiplexed on it, and responses arrive in any order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,34 +14,33 @@ use crate::observer::Observer;
 use crate::wire::subscription::Subscription;
 use crate::wire::transport::OPERATION_BYTES_MAX;
 
-/// How many operations may be under way on one stream.
+/// The maximum number of calls in flight on one stream.
 pub(crate) const PENDING_CALLS_MAX: usize = 65_536;
-/// How many watches may be under way on one stream.
+/// The maximum number of active watches on one stream.
 const WATCHES_MAX: usize = 4_096;
-/// How many answers of one watch may be unread.
+/// The maximum number of unread responses per watch.
 const WATCH_RESPONSES_MAX: usize = 1_024;
-/// The operation id of pings. Calls count from 1.
+/// The operation id of pings. Call ids start at 1.
 const PING_ID: u64 = 0;
-/// The id of a watch that is not sent to the node.
+/// The id of a watch that was rejected locally and never sent.
 const UNSENT_WATCH_ID: u64 = u64::MAX;
 
-/// Why a call got no answer.
+/// The reason why a call got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamError {
-    /// The operation was not sent.
     NotSent,
-    /// The stream ended before the answer. The fate of the operation is unknown.
+    /// The stream closed before the response arrived, so the outcome of the operation is unknown.
     Closed,
 }
 
-/// The sending side of a stream, which all callers share.
+/// The sending side of a stream, shared by all callers.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    /// The number of its endpoint.
+    /// The index of the stream's endpoint.
     pub(crate) endpoint: usize,
     outbound: mpsc::Sender<Operation>,
     pending: Mutex<PendingOperations>,
-    /// Notified when a stream without work gets some.
+    /// Notified when a call starts on an idle stream.
     became_busy: Notify,
     closed: CancellationToken,
     observer: Option<Arc<dyn Observer>>,
@@ -51,7 +50,7 @@ pub(crate) struct Stream {
 struct PendingOperations {
     last_id: u64,
     calls: BTreeMap<u64, oneshot::Sender<Answer>>,
-    /// Watches have many answers each.
+    /// Unlike a call, a watch receives many responses.
     watches: BTreeMap<u64, mpsc::Sender<Answer>>,
     closed: bool,
 }
@@ -64,9 +63,9 @@ impl PendingOperations {
 }
 
 impl Stream {
-    /// Returns the stream, and the operations that it sends.
+    /// Returns the stream, and the receiver of its outgoing operations.
     pub(crate) fn new(endpoint: usize, observer: Option<Arc<dyn Observer>>) -> (Self, mpsc::Receiver<Operation>) {
-        // There is room for a ping beside all calls.
+        // Leave room for a ping in addition to the maximum number of calls.
         let (outbound, operations) = mpsc::channel(PENDING_CALLS_MAX + 1);
         let stream = Self {
             endpoint,
@@ -79,8 +78,8 @@ impl Stream {
         (stream, operations)
     }
 
-    /// Sends one operation, and waits for its answer while the stream lives. If the future is dropped, the answer is
-    /// ignored.
+    /// Sends one operation, and waits until its response arrives or the stream closes. If the future is dropped, the
+    /// response is ignored.
     pub(crate) async fn call(&self, operation: operation::Operation, timeout_ms: u64) -> Result<Answer, StreamError> {
         if let Some(error) = oversize_error(&operation) {
             return Ok(Answer::Error(error));
@@ -111,7 +110,7 @@ impl Stream {
         Some((id, receiver))
     }
 
-    /// Sends a watch. The subscription returns its answers until the stream ends or the reader falls behind.
+    /// Starts a watch. The subscription yields its responses until the stream closes or the reader lags too far behind.
     pub(crate) fn subscribe(self: &Arc<Self>, watch: WatchRequest) -> Result<Subscription, StreamError> {
         let (sender, receiver) = mpsc::channel(WATCH_RESPONSES_MAX);
         let operation = operation::Operation::Watch(watch);
@@ -135,7 +134,7 @@ impl Stream {
         Ok(subscription)
     }
 
-    /// Ends a watch on the node, if it is still under way here.
+    /// Stops a watch on the node, if it is still registered here.
     pub(crate) fn unsubscribe(&self, id: u64) {
         let mut pending = self.pending.lock();
         if pending.watches.remove(&id).is_none() {
@@ -144,18 +143,19 @@ impl Stream {
         let stop = operation::Operation::StopWatch(id);
         let stop = Operation { id: pending.next_id(), timeout_ms: 0, operation: Some(stop) };
         drop(pending);
-        // If the queue is full, the watch goes on unread until the stream ends.
+        // If the queue is full, the watch keeps running on the node until the stream closes, and its responses are
+        // ignored.
         let _ = self.outbound.try_send(stop);
     }
 
-    /// Hands the answers of one frame to their callers.
+    /// Dispatches the responses in one frame to their calls and watches.
     pub(crate) fn deliver(&self, frame: ConnectResponse) {
         let mut lagging = Vec::new();
         let mut pending = self.pending.lock();
         for v1::Answer { id, answer } in frame.answers {
             let Some(body) = answer else { continue };
             if let Some(caller) = pending.calls.remove(&id) {
-                // The caller may have gone.
+                // The caller may have dropped the future.
                 let _ = caller.send(body);
             } else if let Some(watcher) = pending.watches.get(&id) {
                 let is_last = matches!(body, Answer::Error(_));
@@ -167,32 +167,33 @@ impl Stream {
             }
         }
         drop(pending);
-        // A reader that fell behind can resume from what it has read. The others do not wait for it.
+        // Unsubscribe lagging readers, so that they do not block the others. They can resume from what they have read.
         for id in lagging {
             self.unsubscribe(id);
         }
     }
 
-    /// Asks the node for a sign of life, with a read that it answers from memory. In its own namespace, the client has
-    /// a right to it.
+    /// Checks that the node is alive, with a stale read that it serves from memory. Uses the client's own namespace,
+    /// where the read is authorized.
     pub(crate) fn ping(&self, namespace: &str) {
         let read = GetRequest { namespace: namespace.to_owned(), name: "-".to_owned(), stale: true };
         let get = operation::Operation::Get(read);
-        // If the queue is full, enough answers are due anyway.
+        // If the queue is full, enough responses are outstanding to show whether the node is alive.
         let _ = self.outbound.try_send(Operation { id: PING_ID, timeout_ms: 0, operation: Some(get) });
     }
 
-    /// Returns whether an answer is due. Watches do not count, because they can be silent for long.
+    /// Returns whether any call is awaiting a response. Watches do not count, because they can be silent for a long
+    /// time.
     pub(crate) fn is_busy(&self) -> bool {
         !self.pending.lock().calls.is_empty()
     }
 
-    /// Waits until an idle stream gets work. It may return once too often.
+    /// Waits until a call starts on an idle stream. May wake spuriously.
     pub(crate) async fn wait_until_busy(&self) {
         self.became_busy.notified().await;
     }
 
-    /// Ends the stream. Every caller hears of it, and no more operations are taken.
+    /// Closes the stream, failing all pending calls and watches and rejecting new ones.
     pub(crate) fn close(&self) {
         let waiting = {
             let mut pending = self.pending.lock();
@@ -203,7 +204,7 @@ impl Stream {
         drop(waiting);
     }
 
-    /// Ends the stream if nobody waits for anything on it.
+    /// Closes the stream if it has no pending calls or watches.
     pub(crate) fn close_if_idle(&self) {
         let mut pending = self.pending.lock();
         if pending.calls.is_empty() && pending.watches.is_empty() {
@@ -212,14 +213,13 @@ impl Stream {
         }
     }
 
-    /// Waits for [`Stream::end`].
     pub(crate) async fn wait_until_closed(&self) {
         self.closed.cancelled().await;
     }
 }
 
-/// Returns what a node would say of an operation that is too long. Sent, it would end the stream with all that is under
-/// way on it.
+/// Returns the error that a node would return if the operation is too large. Sending such an operation would break the
+/// stream, and fail everything in flight on it.
 fn oversize_error(operation: &operation::Operation) -> Option<v1::Error> {
     let bytes = operation.encoded_len();
     if bytes <= OPERATION_BYTES_MAX {
@@ -230,7 +230,7 @@ fn oversize_error(operation: &operation::Operation) -> Option<v1::Error> {
     Some(v1::Error { code: Code::InvalidArgument.into(), message, reason, field, ..Default::default() })
 }
 
-/// A call that an observer has seen. If it ends without an answer, the observer hears of that.
+/// A call that was reported to the observer. If it is dropped without a response, the observer is notified.
 struct ObservedCall<'a> {
     observer: &'a dyn Observer,
     number: u64,
@@ -256,7 +256,7 @@ impl Drop for ObservedCall<'_> {
     }
 }
 
-/// Forgets the caller of an operation when the call ends, for whatever reason.
+/// Unregisters a pending call when it ends, for any reason.
 struct UnregisterOnDrop<'a> {
     stream: &'a Stream,
     id: u64,
@@ -339,7 +339,7 @@ mod tests {
         assert!(subscription.next().await.is_none());
     }
 
-    /// Counts the calls that were sent, answered and given up.
+    /// Counts the calls that were sent, got a response, and were abandoned, in this order.
     #[derive(Debug, Default)]
     struct CountingObserver(Mutex<[u64; 3]>);
 

@@ -1,4 +1,4 @@
-//! One watch on a live stream: an operation with many answers.
+//! One watch on a live stream: an operation with many responses.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use crate::observer::Observer;
 use crate::wire::stream::Stream;
 
-/// The answers to one watch. When it is dropped, the watch ends.
+/// The responses to one watch. Dropping it stops the watch.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     stream: Arc<Stream>,
@@ -27,8 +27,8 @@ impl Subscription {
         Self { stream, id, responses, observed }
     }
 
-    /// Returns the next answer, and `None` once the stream has ended or this reader has fallen behind. Dropping the
-    /// future loses nothing.
+    /// Returns the next response, or `None` once the stream has closed or this reader has lagged too far behind. This
+    /// method is cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Answer> {
         let answer = self.responses.recv().await?;
         if let Some((observer, number)) = &self.observed {
@@ -37,7 +37,7 @@ impl Subscription {
         Some(answer)
     }
 
-    /// Returns the number of the endpoint that it comes from.
+    /// Returns the index of the endpoint that serves this watch.
     pub(crate) fn endpoint(&self) -> usize {
         self.stream.endpoint
     }

@@ -1,4 +1,4 @@
-//! Opens connections. No other module of the client does.
+//! Opens gRPC connections. No other module of the client does.
 
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -19,29 +19,29 @@ use tonic::transport::Endpoint;
 use crate::runtime::with_timeout;
 use crate::wire::error_messages::{self, WRONG_PORT_MESSAGE, WithHttpStatus, describe_status_with_diagnosis};
 
-/// A peer that is silent for these two together is gone, even if its kernel still answers.
+/// A peer that is silent for this interval plus the timeout is considered dead, even if its kernel still responds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A page of locks with long queues is large.
+/// A page of locks with long queues can be large.
 const DECODE_BYTES_MAX: usize = 64 << 20;
-/// The most operations in one frame.
 const FRAME_OPERATIONS_MAX: usize = 256;
-/// The most bytes in one frame, unless it has a single operation.
+/// The maximum size of a frame, unless it contains only one operation.
 const FRAME_BYTES_MAX: usize = 256 << 10;
-/// The longest operation. A node takes frames of 1 MiB, and the rest is for what is around the operation.
+/// The maximum size of an operation: the node's frame limit of 1 MiB, minus room for the envelope.
 pub(crate) const OPERATION_BYTES_MAX: usize = (1 << 20) - 64;
 
-/// The answers of one node to operations on its stream.
+/// The receiving side of a stream to one node.
 pub(crate) struct InboundStream {
     pub(crate) responses: tonic::Streaming<ConnectResponse>,
-    /// The cluster that the node belongs to. None: it was not founded yet, or the node is of an older build.
+    /// The node's cluster id, or `None` if the cluster has not been bootstrapped yet or the node is too old to report
+    /// it.
     pub(crate) cluster_id: Option<String>,
-    /// Who asks. All operations of a stream have the token with which it was opened.
+    /// The stream's credentials. All operations on a stream use the access token that it was opened with.
     pub(crate) bearer: Bearer,
 }
 
-/// Opens the `Connect` stream to `address` (`HOST:PORT`). It sends what comes out of `operations`, with as many to a
-/// frame as are there. The channel is the connection of the stream. An error says in words what failed.
+/// Opens the `Connect` stream to `address` (`HOST:PORT`), which sends `operations`, batching those that are ready into
+/// frames. Also returns the stream's connection. The error is a human-readable message.
 pub(crate) async fn open(
     dialer: &Dialer,
     address: &str,
@@ -57,7 +57,7 @@ pub(crate) async fn open(
             .connect(batch_into_frames(operations))
             .await
             .map_err(|status| describe_status_with_diagnosis(&status, &diagnosis))?;
-        // A web server answers, too.
+        // A plain web server also responds, so check the content type.
         let is_grpc =
             response.metadata().get("content-type").map(|is_grpc| is_grpc.as_bytes().starts_with(b"application/grpc"));
         if is_grpc != Some(true) {
@@ -70,7 +70,7 @@ pub(crate) async fn open(
     with_timeout(timeout, opening).await.unwrap_or_else(|| Err(no_response_message(timeout)))
 }
 
-/// Asks the node at `address` for the state of its cluster.
+/// Fetches the cluster status from the node at `address`.
 pub(crate) async fn cluster_status(
     dialer: &Dialer,
     address: &str,
@@ -80,12 +80,12 @@ pub(crate) async fn cluster_status(
     request_status(channel, StatusRequest::default(), timeout, &diagnosis).await
 }
 
-/// Does the same on a connection that is there.
+/// Like `cluster_status`, but on an existing connection.
 pub(crate) async fn status_on_channel(channel: AuthChannel, timeout: Duration) -> Result<StatusResponse, String> {
     long_poll_status(channel, StatusRequest::default(), timeout).await
 }
 
-/// Does the same, and the node may wait for a change before it answers, as the request says.
+/// Like `status_on_channel`, but the node may wait up to `request.wait_ms` for a change before it responds.
 pub(crate) async fn long_poll_status(
     channel: AuthChannel,
     request: StatusRequest,
@@ -110,7 +110,7 @@ async fn request_status(
     with_timeout(timeout, call).await.unwrap_or_else(|| Err(no_response_message(timeout)))
 }
 
-/// Asks the node at `address` something on a connection of its own. `ask` makes the call.
+/// Opens a dedicated connection to `address`, and runs `call` on it.
 pub(crate) async fn call_on_new_connection<T, F>(
     dialer: &Dialer,
     address: &str,
@@ -124,7 +124,8 @@ where
     let (channel, diagnosis) = dialing.await.map_err(tonic::Status::unavailable)?;
     match with_timeout(timeout, call(channel)).await {
         Some(Err(status)) if status.code() == Code::Unimplemented && !error_messages::has_http_status(&status) => {
-            // A node of an older build answers like another gRPC service, but it knows the call for the status.
+            // An older node returns `Unimplemented` just as an unrelated gRPC service does, but it supports the status
+            // call.
             let is_node = cluster_status(dialer, address, connect_timeout).await.is_ok();
             Err(tonic::Status::unavailable(if is_node { OLDER_VERSION_MESSAGE } else { WRONG_PORT_MESSAGE }))
         }
@@ -134,8 +135,8 @@ where
     }
 }
 
-/// Waits up to `bound` for the first lookup of a host. A call that dials only once needs this, because a lookup can take
-/// longer than the connect timeout: a silent first name server costs 5 s.
+/// Waits up to `timeout` for the first lookup of a host. A call that dials only once needs this, because a lookup can
+/// take longer than the connect timeout: an unresponsive first name server costs 5 s.
 pub(crate) async fn resolve(dialer: &Dialer, address: &str, timeout: Duration) -> Result<(), String> {
     if !dialer.hosts().needs_lookup(address) {
         return Ok(());
@@ -182,7 +183,7 @@ fn batch_into_frames(mut operations: mpsc::Receiver<Operation>) -> impl futures_
     })
 }
 
-/// Returns how many of these operations go into one frame.
+/// Returns how many of the leading operations fit in one frame, and at least 1.
 fn count_fitting_in_frame(operations: &[Operation]) -> usize {
     let mut bytes = 0;
     let fits = |operation: &&Operation| {

@@ -1,4 +1,4 @@
-//! How a client names itself by a token, and what it makes of a refusal.
+//! Tests of access tokens, and of how the client handles denied requests.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How the client asks for locks, repeats requests, waits and gives up, as the nodes see it.
+//! Tests of acquire requests, retries, waits and timeouts, as seen by the nodes.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ async fn timed_out_try_lock_is_resent_to_another_node() {
     let (second, call) = cluster.next_acquire().await;
     assert_ne!(call.node, unanswered.node);
     assert_eq!((second.request_id, second.attempt), (first.request_id, 2));
-    // The answer to the first attempt comes too late now: a later attempt is under way.
+    // The response to the first attempt is now ignored, because a later attempt is in flight.
     let held = Held { name: "a".to_owned(), ..Default::default() };
     unanswered.reply_acquire_result(acquire_response::Result::Held(held)).await;
     call.reply_granted(7, 30_000, false).await;
@@ -94,7 +94,7 @@ async fn invalid_argument_is_returned_without_retry_or_cancel() {
     let acquiring = tokio::spawn(client.lock("").own_lease().acquire_raw(Wait::Try));
     cluster.next_acquire().await.1.fail(Code::InvalidArgument, "INVALID_FIELD").await;
     assert!(matches!(acquiring.await.unwrap(), Err(Error::InvalidArgument { .. })));
-    // Nothing happened, so nothing is cancelled. The node hears of another acquire next.
+    // The request had no effect, so no cancellation is sent. The next operation is the new acquire.
     let again = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Try));
     cluster.next_acquire().await.1.reply_granted(7, 30_000, false).await;
     expect_acquired(again.await.unwrap());
@@ -136,7 +136,7 @@ async fn expired_late_grant_is_retried_with_new_request_id() {
     assert_eq!(expect_acquired(waiting.await.unwrap()).token.0, 8);
 }
 
-/// The wait takes longer than an outage may.
+/// The wait lasts longer than the outage limit (`call_timeout`).
 #[tokio::test]
 async fn expired_grant_after_long_wait_is_retried() {
     let mut cluster = FakeCluster::start(1).await;
@@ -162,7 +162,7 @@ async fn lease_deadline_counts_from_first_send() {
     let (_, call) = cluster.next_acquire().await;
     time.advance(Duration::from_millis(400));
     call.reply_granted(7, 30_000, false).await;
-    // The deadline counts from the send, less the drift. The time that the answer took does not extend it.
+    // The deadline is measured from the send time, minus the drift margin. A slow response does not extend it.
     assert_eq!(expect_acquired(acquiring.await.unwrap()).deadline.since(start), Duration::from_millis(29_940));
 }
 
@@ -179,7 +179,7 @@ async fn grant_after_wait_is_confirmed_by_renewal_regardless_of_ttl() {
 async fn nearly_expired_grant_is_renewed_before_it_is_returned() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let acquiring = tokio::spawn(client.lock("a").own_lease().ttl(2 * SECOND).acquire_raw(Wait::Try));
-    // This answers a repeated send: only a little is left of the two seconds.
+    // Simulate the response to a retry, with little of the two-second TTL left.
     cluster.next_acquire().await.1.reply_granted(7, 100, false).await;
     cluster.next_renew().await.1.reply_renewed(2_000).await;
     assert_eq!(expect_acquired(acquiring.await.unwrap()).ttl, 2 * SECOND);
@@ -195,8 +195,8 @@ async fn dropped_wait_retries_cancel_until_acknowledged() {
     assert_eq!((first.request_id, first.attempt), (request.request_id, request.attempt));
     let mut other = tokio::spawn(client.lock("b").own_lease().acquire_raw(Wait::Try));
     call.break_stream().await;
-    // Both are sent again, because their stream broke. The request that is still to be cancelled keeps the mark of
-    // unanswered ones down.
+    // Both are resent, because their stream broke. The request that is still being cancelled holds back
+    // `lowest_unanswered`.
     let mut cancels = Vec::new();
     let result = loop {
         let call = tokio::select! {

@@ -1,4 +1,4 @@
-//! Upgrade and downgrade, as the nodes see them.
+//! Tests of upgrade and downgrade, as seen by the nodes.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ async fn upgrade_replaces_grant_and_token() {
     assert_eq!((request.replaces, request.locks[0].mode()), (1, v1::Mode::Exclusive));
     assert_eq!((request.session.as_str(), request.owner.as_str(), request.metadata.as_str()), ("", "", ""));
     assert_eq!((request.ttl_ms, request.wait_ms), (0, Some(30_000)));
-    // The event may come first. It is no loss.
+    // The event may arrive before the response, and must not be treated as a loss.
     watch.send_event(20, converted_event(2, 1)).await;
     cluster.end_grant(1);
     call.reply_granted(2, 30_000, false).await;
@@ -162,7 +162,7 @@ async fn dropping_upgrade_and_guard_releases_lock_with_current_token() {
     assert!(client.settle(10 * SECOND).await);
 }
 
-/// Another client keeps the session alive.
+/// The session id was exposed, so another client may be keeping the session alive.
 #[tokio::test]
 async fn upgrade_granted_after_local_expiry_is_released() {
     let (clock, time) = ManualTime::with_clock();
@@ -203,7 +203,7 @@ async fn downgrade_is_retried_beyond_call_timeout() {
     let acquiring = tokio::spawn(client.lock("a").acquire());
     cluster.next_acquire().await.1.reply_granted(1, 30_000, false).await;
     let mut downgrading = tokio::spawn(acquiring.await.unwrap().unwrap().downgrade());
-    // No node leads for longer than one call may take.
+    // Simulate a leaderless period that is longer than `call_timeout`.
     let clock = leasehold_client::clock::Clock::system();
     let start = clock.now();
     while clock.now().since(start) < Duration::from_millis(600) {

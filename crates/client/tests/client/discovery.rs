@@ -1,11 +1,11 @@
-//! Nodes that a client learns from the cluster.
+//! Tests of node discovery.
 
 use leasehold_client::{Client, ClientOptions};
 use leasehold_proto::v1;
 
 use crate::support::FakeCluster;
 
-/// What the nodes of a cluster say that has members at these addresses.
+/// Returns the status of a cluster with members at these addresses.
 fn status_with_members(cluster_id: &str, addresses: &[&String]) -> v1::StatusResponse {
     let node =
         |(id, address): (u64, &&String)| v1::NodeStatus { id, address: (*address).clone(), ..Default::default() };
@@ -13,7 +13,7 @@ fn status_with_members(cluster_id: &str, addresses: &[&String]) -> v1::StatusRes
     v1::StatusResponse { cluster_id: cluster_id.to_owned(), leader: Some(1), nodes, ..Default::default() }
 }
 
-/// Three learnt addresses lead to nothing, to another cluster, and to a member.
+/// Of the three discovered addresses, one is unreachable, one belongs to another cluster, and one is a member.
 #[tokio::test]
 async fn failover_uses_only_discovered_nodes_of_same_cluster() {
     let mut cluster = FakeCluster::start(3).await;

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::support::FakeCluster;
 
-/// A host that was at one address, and is at another one after the next lookup.
+/// A host whose address changes on the next lookup.
 struct MovingHost {
     current_address: Mutex<String>,
     next_address: String,

@@ -1,4 +1,4 @@
-//! How a guard hears that a single lock is lost while its session or lease lives, as the nodes see it.
+//! Tests of how a guard detects the loss of an individual lock while its session or lease is alive.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ async fn force_release_event_before_grant_response_is_reported() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let acquiring = tokio::spawn(client.lock("a").acquire());
     let (_, call) = cluster.next_acquire().await;
-    // The event overtakes the grant. On a stream, answers come in any order.
+    // The event overtakes the grant, because responses on a stream can arrive in any order.
     let watch = cluster.next_watch().await;
     watch.send_event(20, force_released_event(1, "note")).await;
     call.reply_granted(1, 30_000, false).await;
@@ -79,7 +79,7 @@ async fn loss_during_watch_gap_is_detected_by_reading_session() {
     assert!(b.is_held());
 }
 
-/// Renewals would not tell that a lock was released by its token.
+/// Renewals do not report that a lock was released by token.
 #[tokio::test]
 async fn rejected_session_watch_falls_back_to_reading_session() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
@@ -98,7 +98,7 @@ async fn force_release_count_in_renewal_triggers_session_read() {
     let client = Client::connect(options).await.unwrap();
     let a = cluster.acquire_guard(&client, "a", 1).await;
     let b = cluster.acquire_guard(&client, "b", 2).await;
-    // The watch does not tell of it.
+    // End the grant without sending a watch event.
     cluster.end_grant(2);
     let (renewal, call) = cluster.next_renew().await;
     let lease = renewal.leases[0].lease.clone();

@@ -1,4 +1,4 @@
-//! How a guard is renewed, lost and released, as the nodes see it.
+//! Tests of how a guard is renewed, lost and released, as seen by the nodes.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ async fn guard_expires_at_local_deadline_when_node_is_unresponsive() {
     let clock = &client.options().clock;
     let start = clock.now();
     assert_eq!(guard.lost().await, Loss::Expired);
-    // Its time began before the grant came back, and a timer may be a tenth of a second late.
+    // The bound is loose: the TTL started before the grant arrived, and a timer may fire 100 ms late.
     assert!(clock.now().since(start) < Duration::from_secs(5));
     assert!(!guard.is_held());
 }
@@ -136,7 +136,7 @@ async fn release_after_expiry_returns_expired() {
     assert_eq!((released.released, released.reason), (false, Some(LossReason::Expired)));
 }
 
-/// The session lives on, and would keep the lock from others for as long.
+/// Without the retry, the lock would stay held for as long as the session lives.
 #[tokio::test]
 async fn timed_out_release_continues_in_background() {
     let mut cluster = FakeCluster::start(1).await;
@@ -205,7 +205,7 @@ async fn guard_is_still_renewed_after_client_is_dropped() {
     assert!(guard.is_held());
 }
 
-/// The release of a guard that was just dropped may arrive after the try.
+/// The release of a guard that was just dropped may arrive after the try-lock.
 #[tokio::test]
 async fn try_lock_waits_for_release_of_own_dropped_guard() {
     let (mut cluster, client, guard) = setup_guard(1, Duration::from_secs(30)).await;

@@ -1,4 +1,4 @@
-//! Tests of the client against nodes that do as the test says.
+//! Tests of the client against scripted fake nodes.
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 mod access;

@@ -1,4 +1,4 @@
-//! Calls that a node of an older version does not support.
+//! Tests of calls that older nodes do not support.
 
 use leasehold_client::Error;
 use leasehold_proto::v1::{self, answer::Answer};

@@ -1,4 +1,4 @@
-//! How a client keeps its session, and what hangs on it, as the nodes see it.
+//! Tests of sessions and the locks attached to them, as seen by the nodes.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ async fn single_renewal_extends_all_locks_after_one_third_of_ttl() {
     let client = Client::connect(ClientOptions { clock, ..cluster.options() }).await.unwrap();
     let guards = [cluster.acquire_guard(&client, "a", 1).await, cluster.acquire_guard(&client, "b", 2).await];
     time.advance(Duration::from_millis(9_900));
-    // This is too early. The node hears of another acquire next.
+    // No renewal is due yet, so the next operation is the acquire.
     let early = tokio::spawn(client.lock("c").acquire());
     let call = cluster.next_call().await;
     assert!(matches!(call.operation, Operation::Acquire(_)), "{:?}", call.operation);
@@ -69,7 +69,7 @@ async fn single_renewal_extends_all_locks_after_one_third_of_ttl() {
     assert_eq!(renewal.leases[0].ttl_ms, 30_000, "whatever somebody else renewed it for");
     let before = third.deadline_left();
     call.reply_renewed(30_000).await;
-    // The deadline counts from the send of the renewal, less the drift.
+    // The deadline is measured from the send time of the renewal, minus the drift margin.
     while third.deadline_left() == before {
         tokio::task::yield_now().await;
     }
@@ -92,7 +92,7 @@ async fn all_guards_are_lost_before_session_expires_on_server() {
     assert_eq!((a.lost().await, b.lost().await), (Loss::Expired, Loss::Expired));
     assert!(a.cancellation_token().is_cancelled());
     assert_eq!(client.default_session().await.err().map(|error| error.is_retryable()), Some(true));
-    // The server counts 30 s from when it heard of the session, which is not before the send.
+    // The server measures the 30 s from when it received the request, which is no earlier than the send time.
     assert!(clock.now().since(start) < Duration::from_secs(30));
 }
 
@@ -182,7 +182,7 @@ async fn dropped_wait_in_session_retries_cancel_until_acknowledged() {
     assert!(client.settle(20 * SECOND).await);
 }
 
-/// The guard was the last user of the session, and its caller has gone.
+/// The guard holds the last reference to the session, and the release future is dropped.
 #[tokio::test]
 async fn aborted_release_in_attached_session_is_retried() {
     let (clock, time) = ManualTime::with_clock();
@@ -243,7 +243,7 @@ async fn session_closes_when_last_handle_and_guard_are_dropped() {
     }
 }
 
-/// The id was given to the caller, or came from there. So another client may keep the session alive for ever.
+/// If the session id was exposed to or supplied by the caller, another client may renew the session indefinitely.
 #[tokio::test]
 async fn session_close_is_retried_while_session_may_be_alive() {
     let share_id_and_drop = |session: Session| {
@@ -254,12 +254,12 @@ async fn session_close_is_retried_while_session_may_be_alive() {
     let close = |session: Session| drop(tokio::spawn(async move { session.close().await }));
     assert_session_eventually_closed(Some(SessionId::random()), 3_600 * SECOND, drop).await;
     assert_session_eventually_closed(Some(SessionId::random()), 3_600 * SECOND, close).await;
-    // No other client knows this session, so it lives until its time is over.
+    // No other client has this session's id, so the close is retried only within the TTL.
     assert_session_eventually_closed(None, 80 * SECOND, drop).await;
     assert_session_eventually_closed(None, 80 * SECOND, close).await;
 }
 
-/// The session is closed although there is no leader for this long.
+/// Asserts that the session is closed even though the cluster has no leader for `outage`.
 async fn assert_session_eventually_closed(id: Option<SessionId>, outage: Duration, end: impl FnOnce(Session)) {
     let (clock, time) = ManualTime::with_clock();
     let mut cluster = FakeCluster::start(1).await;

@@ -1,4 +1,4 @@
-//! The shutdown of a client, as the nodes see it.
+//! Tests of client shutdown, as seen by the nodes.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
         }
     }
     while !closing.is_finished() {
-        // The cancel of the wait may still come.
+        // The cancellation of the wait may still arrive.
         tokio::select! {
             call = cluster.next_non_renewal() => {
                 assert!(!matches!(call.operation, Operation::OpenSession(_)), "the wait opens no other session");
@@ -52,7 +52,7 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
     assert_eq!(a.loss(), Some(Loss::Closed));
 }
 
-/// Otherwise a service that restarts would wait until the session has run out.
+/// Otherwise a restarted service would have to wait for the session to expire.
 #[tokio::test]
 async fn default_session_opened_during_shutdown_is_closed() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
@@ -80,7 +80,7 @@ async fn default_session_opened_during_shutdown_is_closed() {
     assert_eq!(acquiring.await.unwrap().unwrap_err(), Error::Closed);
 }
 
-/// The other user of the session may never release the lock.
+/// The other client of the session might never release the lock.
 #[tokio::test]
 async fn shutdown_releases_locks_in_attached_session() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
@@ -112,7 +112,7 @@ async fn shutdown_cancels_waits_in_attached_session() {
     assert!(matches!(waiting.await.unwrap(), Err(Error::SessionLost { loss: Loss::Closed })));
 }
 
-/// Otherwise the lock would be granted to a client that has gone, until the lease runs out.
+/// Otherwise the lock could be granted to a client that has exited, and stay held until the lease expires.
 #[tokio::test]
 async fn shutdown_cancels_waits_with_own_lease() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;

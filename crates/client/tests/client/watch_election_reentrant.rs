@@ -1,4 +1,4 @@
-//! Watches, elections and re-entrant locks, as the nodes see them.
+//! Tests of watches, elections and reentrant locks, as seen by the nodes.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ async fn watch_reports_gap_when_revision_is_compacted() {
     assert!(matches!(next_item(&mut watch).await, WatchItem::Event(_)));
 }
 
-/// A node that was restarted remembers less than the others.
+/// A restarted node retains fewer events than the others.
 #[tokio::test]
 async fn watch_tries_another_node_when_revision_is_compacted() {
     let (cluster, client) = FakeCluster::start_with_client(2).await;
@@ -93,7 +93,8 @@ async fn watch_tries_another_node_when_revision_is_compacted() {
     assert!(matches!(next_item(&mut watch).await, WatchItem::Event(event) if event.token == 1));
 }
 
-/// The node may be cut off from the others for hours. If the client waited for it, there would be a gap.
+/// The node may be partitioned from the others for hours, so the client eventually reports a gap instead of waiting for
+/// it.
 #[tokio::test]
 async fn watch_reports_gap_if_remaining_node_stays_leaderless() {
     let cluster = FakeCluster::start(2).await;
@@ -106,7 +107,7 @@ async fn watch_reports_gap_if_remaining_node_stays_leaderless() {
         let second = cluster.next_watch().await;
         assert_ne!(second.node, first.node);
         second.fail(Code::Unavailable, "NO_LEADER").await;
-        // There may be an election.
+        // The client retries at first, because an election may be in progress.
         let third = cluster.next_watch().await;
         assert_eq!((third.node, third.request.after), (second.node, Some(revision_at(5))));
         time.advance(Duration::from_secs(15));
@@ -174,7 +175,7 @@ async fn election_observer_skips_duplicate_and_stale_leaders() {
     let watch = cluster.next_watch().await;
     let (leader, ()) = tokio::join!(leaders.next(), async {
         watch.send_event(20, granted_event(5)).await;
-        // The first answer has no news, and the second one is older. The client tells neither.
+        // The first response is unchanged, and the second is older. The client reports neither.
         next_get(&mut cluster).await.reply(leader_response(5, 0, "x")).await;
         watch.send_event(21, granted_event(4)).await;
         next_get(&mut cluster).await.reply(leader_response(4, 9, "old")).await;
@@ -200,7 +201,7 @@ async fn proclaim_retries_on_version_conflict_and_fails_after_loss() {
     let (proclaimed, ()) = tokio::join!(leadership.proclaim("y"), async {
         let (request, call) = cluster.next_matching(set).await;
         assert_eq!((request.token, request.version, request.value.as_slice()), (5, 0, b"y".as_slice()));
-        // An earlier request had been applied, and its answer was lost.
+        // Simulate an earlier request that was applied, but whose response was lost.
         let conflict = v1::SetValueResponse { version: 1, ..Default::default() };
         call.reply(Answer::SetValue(conflict)).await;
         let (request, call) = cluster.next_matching(set).await;
@@ -231,11 +232,11 @@ async fn reentrant_lock_admits_holder_again_and_excludes_other_actors() {
     assert_eq!(request.actor, me.name());
     call.reply_granted(1, 30_000, false).await;
     let outer = acquiring.await.unwrap().unwrap();
-    // This is another handle of the same lock, and asks the cluster nothing.
+    // Another handle to the same lock reenters it without a request to the cluster.
     let inner = client.reentrant("a").acquire(&me).await.unwrap();
     let innermost = client.reentrant("a").try_acquire(&me).await.unwrap().acquired().unwrap();
     assert_eq!((inner.token(), outer.depth()), (Token(1), 3));
-    // The other actor asks the cluster.
+    // A different actor has to send a request to the cluster.
     let try_acquiring = tokio::spawn({
         let (lock, other) = (lock.clone(), other.clone());
         async move { lock.try_acquire(&other).await }

@@ -1,4 +1,4 @@
-//! Applies committed entries to the tables: openraft's state machine on this node.
+//! Applies committed entries to the state. This is the node's implementation of openraft's state machine.
 //!
 //! Rejected optimizations, with their throughput relative to this code on two cores:
 //!
@@ -35,10 +35,10 @@ use crate::types::{
     BatchBytes, LogId, Member, Outcomes, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
 };
 
-/// How long one entry waits for a snapshot that holds the checkpoint for too long.
+/// Maximum delay per entry while a snapshot has pinned the checkpoint for too long.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// The only writer of the tables.
+/// The only writer of the replicated state.
 #[derive(Clone)]
 pub(crate) struct Applier {
     published: Arc<PublishedState>,
@@ -66,12 +66,12 @@ impl Applier {
         }
     }
 
-    /// The same, for tables that may have more than the log.
+    /// Configures the applier for a recovered state that may be ahead of the log.
     pub(crate) fn with_state_ahead(self, state_ahead: Arc<StateAheadOfLog>) -> Self {
         Self { state_ahead, ..self }
     }
 
-    /// Starts the clock of a leader when it has applied an entry of its own leader id.
+    /// Starts the leader clock once this node has applied an entry that it wrote as the leader.
     fn start_clock_if_leading(&self, entry: EntryId) {
         if entry.leader.node != self.node_id {
             return;
@@ -90,24 +90,25 @@ impl Applier {
             io::Error::new(io::ErrorKind::InvalidData, format!("log entry {}: {error}", entry.index))
         })?;
         if batch.stamped_by == entry.leader {
-            // This comes before `now` moves on: time beyond the bound of the clock is dropped for ever.
+            // Must precede the apply, which advances `now`: time beyond the clock's bound has to be dropped
+            // permanently.
             let (now, pending) = (self.published.now(), self.published.earliest_deadline().is_some());
             let mut clock = self.published.log_clock.leader.lock();
-            // The clock of a former leadership may still run. It counts for nothing.
+            // Ignore a clock that is still running from an earlier leadership.
             if clock.leader() == Some(entry.leader) {
                 clock.record_quorum_contact(now, self.published.clock.monotonic(), pending);
             }
         }
         let mut state = self.published.state.write();
-        // This comes before any part of the entry is applied. Half an entry would be a state that no other node has.
+        // Check before applying anything. A partially applied entry would leave a state that no other node has.
         self.published.level_guard.check_batch(entry.index, &batch, &state).map_err(unsupported_level_error)?;
-        // Each entry counts once in the cluster, and not again when a node replays its log.
+        // Count each entry once per cluster, and not again when a node replays its log.
         state.set_stats_enabled(
             entry.leader.node == self.node_id && self.published.log_clock.is_leader_in(entry.leader.term),
         );
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
-        // Followers are notified at once only if they may have to respond to a waiter.
+        // Notify followers of the commit immediately only if they may have to respond to a waiter.
         let ended_waits = effects.ended_wait_count();
         if ended_waits > 0 && ended_waits > self.published.observer.count_local_waits(&effects.events) {
             self.published.urgent_commit.raise(entry.index);
@@ -118,10 +119,11 @@ impl Applier {
         Ok(Outcomes(effects.outcomes))
     }
 
-    /// Slows down while a snapshot holds the checkpoint for too long. Rows that change meanwhile stay in memory.
+    /// Throttles applying while a snapshot has pinned the checkpoint for too long, because changed rows accumulate in
+    /// memory in the meantime.
     async fn yield_to_snapshot(&self) -> io::Result<()> {
         let checkpoint = self.checkpointer.checkpoint();
-        // Mostly no snapshot holds it. Then there is no need to look at the tables for every entry.
+        // The checkpoint is rarely pinned, so check that first to avoid locking the state for every entry.
         if !checkpoint.is_pinned() || !checkpoint.is_pin_limit_exceeded(self.published.state.read().changed_row_count())
         {
             return Ok(());
@@ -170,7 +172,6 @@ fn snapshot_meta(file: &SnapshotFile) -> io::Result<SnapshotMetaOf<TypeConfig>> 
     })
 }
 
-/// A snapshot file as openraft needs it.
 pub(crate) fn to_raft_snapshot(file: SnapshotFile) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
     Ok(Snapshot { meta: snapshot_meta(&file)?, snapshot: file })
 }
@@ -241,8 +242,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
             .level_guard
             .check_state("snapshot", &snapshot.path, head.level)
             .map_err(unsupported_level_error)?;
-        // The file is durable now. A crash from here on finds it, whatever happens to the checkpoint. The checkpoint
-        // may need the room that older snapshots take.
+        // The file is durable, so recovery will find it regardless of what happens to the checkpoint. Remove older
+        // snapshots now, because the checkpoint may need their disk space.
         self.snapshots.set_newest(snapshot.clone()).await;
         if let Some(last) = meta.last_log_id
             && self.state_ahead.check_already_applied(entry_id(last))?
@@ -258,7 +259,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             published.observer.reset(&current);
             published.publish(&current);
             drop(current);
-            // To free the tables of a million locks takes a while. Nothing should wait for that.
+            // Dropping a state with a million locks is slow, so do it in the background.
             drop(spawn_blocking(move || drop(previous)));
             failpoint!("install::tables::after", pass);
         };
@@ -285,7 +286,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
         let write = move || -> Result<SnapshotFile, SnapshotError> {
             match SnapshotFile::write(&dir, &checkpoint)? {
                 Some(file) => Ok(file),
-                // Nothing was applied yet, so this is a snapshot of empty tables.
+                // Nothing has been applied yet, so write a snapshot of the empty state.
                 None => SnapshotFile::write_state(&dir, &mut StateMachine::new()),
             }
         };
@@ -303,7 +304,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
                     tracing::warn!(%error, "failed to write a snapshot: the disk is full; will retry");
                     tokio::time::sleep(DISK_FULL_RETRY_DELAY).await;
                 }
-                // The disk is not at fault, and nothing waits for a snapshot. On an error openraft would end the node.
+                // Retry: the disk is fine and nothing is waiting for the snapshot, whereas an error would make openraft
+                // stop the node.
                 Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::is_exhausted(source) => {
                     tracing::warn!(%error, "snapshot delayed: this node is waiting for a free file descriptor");
                     tokio::time::sleep(descriptors::RETRY_DELAY).await;

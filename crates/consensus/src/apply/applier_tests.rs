@@ -1,4 +1,4 @@
-//! What applying an entry does to the clocks.
+//! Tests of how applying an entry affects the clocks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,7 +16,7 @@ use crate::types::leader_id;
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const START_MS: u64 = 100_000;
 
-/// Real time as the test says.
+/// A time source that the test advances manually.
 struct ManualMillis(AtomicU64);
 
 impl TimeSource for ManualMillis {
@@ -29,7 +29,7 @@ impl TimeSource for ManualMillis {
     }
 }
 
-/// The applier of a node that has just become the leader, at log time 0.
+/// The applier of a newly elected leader, at log time 0.
 struct LeaderFixture {
     applier: Applier,
     time: Arc<ManualMillis>,
@@ -57,7 +57,7 @@ impl LeaderFixture {
         self.time.0.fetch_add(ms, Ordering::Relaxed);
     }
 
-    /// What the leader would write into an entry now.
+    /// Returns the log time that the leader would stamp on a new entry.
     fn stamp(&self) -> LogTime {
         let published = &self.applier.published;
         published.log_clock.leader.lock().stamp(published.now(), published.clock.monotonic(), true).unwrap().0
@@ -84,14 +84,13 @@ async fn applied_log_time_is_entry_stamp_not_local_clock() {
     fixture.advance_ms(100);
     let at = fixture.stamp();
     assert_eq!(at, LogTime(100));
-    // The entry takes a while to reach a quorum. Meanwhile the leader's clock runs on, and the followers do not know of
-    // that.
+    // The leader's clock keeps running while the entry is replicated, but the followers only see the stamp.
     fixture.advance_ms(700);
     fixture.apply_stamped(at);
     assert_eq!(fixture.applier.published.now(), at);
 }
 
-/// Both followers go away for 30 s under a leader that stays leader, with entries on their way to them.
+/// Both followers are unreachable for 30 s with entries in flight, and the leader keeps its leadership.
 #[tokio::test]
 async fn commit_delay_during_outage_does_not_advance_log_time() {
     let mut fixture = LeaderFixture::start().await;
@@ -109,7 +108,7 @@ async fn commit_delay_during_outage_does_not_advance_log_time() {
     assert!(fixture.stamp() <= LogTime(501), "{}", fixture.stamp());
 }
 
-/// A leader writes the time seldom, and its followers hear from it often.
+/// A leader rarely writes the time to the log, but contacts its followers frequently.
 #[tokio::test]
 async fn new_leader_resumes_log_time_from_last_leader_contact() {
     let mut node = LeaderFixture::start().await;
@@ -120,7 +119,7 @@ async fn new_leader_resumes_log_time_from_last_leader_contact() {
         node.advance_ms(100);
         node.applier.published.log_clock.unwritten.record_leader_contact(node.applier.published.clock.monotonic());
     }
-    // Then there is no leader for a while.
+    // Simulate a period without a leader.
     node.advance_ms(3_000);
     node.apply_from(LeaderStamp { term: 3, node: LEADER.node }, &EntryPayload::Blank);
     assert_eq!(node.stamp(), LogTime(5_700));

@@ -1,13 +1,13 @@
-//! Writes the changed rows of the tables into the checkpoint.
+//! Writes changed rows of the state to the checkpoint.
 //!
-//! That happens every few hundred ms, and less often if it would take much of a core. A row that changes many times
-//! between two checkpoints is written once. A row that comes and goes is not written at all. So under load, fewer
-//! checkpoints are much less work.
+//! Checkpoints are written every few hundred ms, or less often if they would use too much CPU. A row that changes many
+//! times between two checkpoints is written once, and a row that is inserted and deleted between them is not written at
+//! all. Under load, less frequent checkpoints therefore save a lot of work.
 //!
-//! Two things bound the pause: a restart has to apply the log after the checkpoint again, and the rows are encoded
-//! under the lock of the tables.
+//! The interval is bounded for two reasons: a restart must replay the log from the last checkpoint, and rows are
+//! encoded while the state is locked.
 //!
-//! While holds are frequent, the rows go to a backlog in memory instead: see [`super::deferral`].
+//! At a high rate of holds, rows go to an in-memory backlog instead. See [`super::deferral`].
 
 use std::io;
 use std::path::PathBuf;
@@ -30,11 +30,10 @@ use crate::apply::throttle::{CheckpointRate, UNTHROTTLED_ROWS_MAX};
 use crate::storage::descriptors::{retry_while_exhausted, to_io_error};
 use crate::types::runtime::{spawn, spawn_blocking};
 
-/// The pause after a checkpoint, as a multiple of the time that it took. This gives checkpoints 5 % of a core.
+/// The pause after a checkpoint, as a multiple of its duration. Limits checkpointing to 5 % of a core.
 const PAUSE_FACTOR: u32 = 19;
-/// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// This many changed rows end the pause.
+/// Number of changed rows that ends the pause early.
 const PAUSE_ROWS_MAX: usize = 20_000;
 
 fn pause_after(elapsed: Duration) -> Duration {
@@ -49,19 +48,19 @@ fn lock_consistent_state(published: &PublishedState) -> io::Result<RwLockWriteGu
     Ok(state)
 }
 
-/// The owner of the checkpoint. Rows are taken and written under one lock, so that they reach the disk in order.
+/// Owns the checkpoint. Changed rows are collected and written under a single lock, so they reach the disk in order.
 pub(crate) struct Checkpointer {
     published: Arc<PublishedState>,
     checkpoint: Checkpoint,
     snapshots: Arc<SnapshotStore>,
-    /// Held while rows are taken and written, and while a snapshot replaces the tables.
+    /// Locked while rows are collected and written, and while a snapshot replaces the state.
     ///
-    /// True once rows that were taken could not be written. After that, nothing may be built on this checkpoint.
+    /// True if collected rows could not be written. The checkpoint is then incomplete and must not be extended.
     poisoned: Mutex<bool>,
-    /// How fast rows are written, for the applier, which must not run away from the checkpoint.
+    /// The measured write rate, which throttles the applier so that it does not outpace checkpointing.
     pub(crate) rate: CheckpointRate,
     deferral: Arc<DeferralPolicy>,
-    /// Whether [`Self::run`] was called.
+    /// Whether [`Self::run`] has been called.
     is_running: AtomicBool,
 }
 
@@ -76,8 +75,10 @@ impl Checkpointer {
         Arc::new(Self { published, checkpoint, snapshots, poisoned, rate, deferral, is_running })
     }
 
-    /// Writes a checkpoint every `interval`, or less often as described above, until stopped. If one cannot be written,
-    /// it calls `fatal`: a snapshot made from this checkpoint would be wrong, and the log would be purged behind it.
+    /// Writes a checkpoint every `interval` (less often under load) until `stop` is cancelled.
+    ///
+    /// Calls `on_fatal` if a write fails: a snapshot built from the incomplete checkpoint would be wrong, and the log
+    /// would then be purged up to it.
     pub(crate) fn run(
         self: &Arc<Self>,
         interval: Duration,
@@ -126,17 +127,18 @@ impl Checkpointer {
         if *poisoned { Err(io::Error::other("an earlier checkpoint failed")) } else { Ok(poisoned) }
     }
 
-    /// Writes what changed since the last checkpoint, or appends it to the backlog.
+    /// Writes the changes since the last checkpoint, or appends them to the backlog.
     pub(crate) async fn checkpoint_now(&self) -> io::Result<()> {
         let mut poisoned = self.lock_unless_poisoned().await?;
-        // Until the rows are written, they are only here. A failure, or a caller that goes away, breaks the chain.
+        // The collected rows exist nowhere else until they are written, so a failure or a cancellation must leave the
+        // checkpoint poisoned.
         *poisoned = true;
         let started_at = self.published.clock.monotonic();
         let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
         let deferral = Arc::clone(&self.deferral);
         let write = move || -> io::Result<usize> {
             failpoint!("checkpoint::take::before")?;
-            // In two steps, because the tables are locked only during the first one.
+            // Two steps, so that the state is locked only during the first.
             let taken = lock_consistent_state(&published)?.take_unsorted_changes();
             let changes = taken.into_changes();
             failpoint!("checkpoint::take::after")?;
@@ -154,7 +156,7 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Writes the backlog to the checkpoint once the load has ended. Returns whether it did.
+    /// Writes the backlog to the checkpoint once the load has subsided. Returns whether the checkpoint caught up.
     async fn catch_up_if_due(&self) -> io::Result<bool> {
         let now = self.published.clock.monotonic();
         if !self.deferral.is_catch_up_due(now) || !self.checkpoint.has_backlog() || self.checkpoint.is_pinned() {
@@ -177,8 +179,8 @@ impl Checkpointer {
         Ok(caught_up)
     }
 
-    /// Writes a snapshot of the state in memory, and restarts the backlog from it. This blocks all access to the state,
-    /// so it is only for a backlog whose base is corrupt. After the inner error, the call can be repeated.
+    /// Writes a snapshot of the in-memory state and makes it the new base of the backlog. This blocks all access to the
+    /// state, so it is only used when the current base is corrupt. The call can be retried after an inner error.
     pub(crate) async fn snapshot_from_memory(&self, dir: PathBuf) -> io::Result<Result<SnapshotFile, SnapshotError>> {
         let mut poisoned = self.lock_unless_poisoned().await?;
         *poisoned = true;
@@ -187,7 +189,7 @@ impl Checkpointer {
             let mut state = lock_consistent_state(&published)?;
             let written = SnapshotFile::write_state(&dir, &mut state);
             let rebased = written.and_then(|file| checkpoint.defer_install(&file).map(|()| file));
-            // The snapshot contains the changes since the last checkpoint.
+            // The snapshot already contains the changes since the last checkpoint, so discard them.
             Ok(rebased.inspect(|_| drop(state.take_unsorted_changes())))
         };
         let written = spawn_blocking(write).await.map_err(io::Error::other)??;
@@ -195,8 +197,8 @@ impl Checkpointer {
         Ok(written)
     }
 
-    /// Reads a snapshot and replaces the checkpoint by it. Then it calls `swap` with the state of the snapshot, before
-    /// any other checkpoint.
+    /// Loads a snapshot and replaces the checkpoint with it. Calls `swap` with the loaded state before another
+    /// checkpoint can be written.
     pub(crate) async fn install(&self, file: SnapshotFile, swap: impl FnOnce(StateMachine)) -> io::Result<()> {
         let mut poisoned = self.poisoned.lock().await;
         *poisoned = true;
@@ -215,7 +217,7 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Writes a last checkpoint, and makes it as durable as possible.
+    /// Writes a final checkpoint and flushes it to disk.
     pub(crate) async fn finish(&self) -> io::Result<()> {
         self.checkpoint_now().await?;
         let checkpoint = self.checkpoint.clone();

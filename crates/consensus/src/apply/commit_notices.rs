@@ -1,8 +1,8 @@
-//! Commit notices: appends without entries, which tell a follower only how far the log is committed.
+//! Coalesces commit notices, which are append requests that carry a new commit index but no entries.
 //!
-//! The next entry tells that too, and in a busy cluster it is about to come. So a notice waits a moment for an entry to
-//! take its place. That saves a message and its answer for each entry and follower. A notice goes at once if a call on
-//! a follower is waiting for what was committed.
+//! The next entry also carries the commit index, and in a busy cluster it follows shortly. A notice is therefore
+//! delayed briefly so that an entry can replace it, which saves one request and response per entry and follower. A
+//! notice is sent immediately if a request on a follower may be waiting for the commit.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use tokio::sync::watch;
 
 use crate::types::TypeConfig;
 
-/// A notice waits this part of a heartbeat for an entry.
+/// A notice is delayed by at most the heartbeat interval divided by this value.
 const NOTICE_DELAY_DIVISOR: u32 = 100;
 
-/// The log index up to which followers must hear at once that it is committed. Cheap to clone.
+/// The log index up to which followers must be notified of commits immediately. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct UrgentCommit(Arc<watch::Sender<u64>>);
 
 impl UrgentCommit {
-    /// Notes that a call on a follower may be waiting for this entry.
+    /// Records that a request on a follower may be waiting for the entry at `index`.
     pub(crate) fn raise(&self, index: u64) {
         self.0.send_if_modified(|current| {
             let is_higher = index > *current;
@@ -35,7 +35,7 @@ impl UrgentCommit {
         self.0.subscribe()
     }
 
-    /// The requests to one follower, without the notices that an entry made needless.
+    /// Filters the append requests for one follower, dropping notices that a later request supersedes.
     pub(crate) fn coalesce<S>(
         &self,
         input: S,
@@ -57,13 +57,13 @@ impl UrgentCommit {
 
 struct NoticeCoalescer<S> {
     input: stream::Fuse<S>,
-    /// How long a notice waits for an entry.
+    /// Maximum time for which a notice is delayed.
     delay: Duration,
     urgent_commit: watch::Receiver<u64>,
-    /// What the last request said is committed. None before the first request: that one probes the follower's log, and
-    /// openraft sends nothing before its answer.
+    /// The commit index of the last request, or `None` before the first. The first request is never delayed: it probes
+    /// the follower's log, and openraft sends nothing else until it gets the response.
     last_sent_commit: Option<u64>,
-    /// So that `awaited` never closes.
+    /// Keeps the `urgent_commit` channel open.
     _sender: UrgentCommit,
 }
 
@@ -103,7 +103,7 @@ mod tests {
         LogId { leader_id: LeaderId { term: Term(1), node_id: 1 }, index }
     }
 
-    /// Says that the entries through `committed` are committed, and brings the next one or none.
+    /// Builds a request with the commit index `committed` that optionally carries the next entry.
     fn request(committed: u64, with_entry: bool) -> AppendEntriesRequest<TypeConfig> {
         let vote = Vote { leader_id: LeaderId { term: Term(1), node_id: 1 }, committed: true };
         let entries = with_entry.then(|| Entry::new(id(committed + 1), EntryPayload::Blank));
@@ -113,7 +113,7 @@ mod tests {
 
     type SentRequest = (u64, usize, Duration);
 
-    /// What comes next, and after how long.
+    /// Returns the next request's commit index, entry count and delay.
     #[expect(
         clippy::disallowed_methods,
         reason = "the time of the test, which stands still while there is something to do"
@@ -132,20 +132,20 @@ mod tests {
         let (send, input) = mpsc::unbounded_channel();
         let mut requests = Box::pin(urgent_commit.coalesce(UnboundedReceiverStream::new(input), 100 * wait));
         let immediate = |committed, entries| Some((committed, entries, Duration::ZERO));
-        // The first one probes: it waits for nothing.
+        // The first request is a probe and is not delayed.
         send.send(request(3, false)).unwrap();
         assert_eq!(next(&mut requests).await, immediate(3, 0));
-        // Entries take the place of the notices before them.
+        // An entry supersedes the preceding notices.
         for sent in [request(4, false), request(5, false), request(5, true)] {
             send.send(sent).unwrap();
         }
         assert_eq!(next(&mut requests).await, immediate(5, 1));
-        // Nothing comes: it goes alone.
+        // If no entry follows, the notice is sent after the delay.
         send.send(request(6, false)).unwrap();
         let (committed, entries, after) = next(&mut requests).await.unwrap();
         assert_eq!((committed, entries), (6, 0));
         assert!(after >= wait && after <= 2 * wait, "{after:?}");
-        // A call waits for entry 7, since before it was committed or since after.
+        // An urgent commit is sent immediately, whether it becomes urgent before (7) or after (8) the notice is queued.
         urgent_commit.raise(7);
         send.send(request(7, false)).unwrap();
         assert_eq!(next(&mut requests).await, immediate(7, 0));
@@ -153,11 +153,11 @@ mod tests {
         let raise = async { urgent_commit.raise(8) };
         let (sent, ()) = tokio::join!(next(&mut requests), raise);
         assert_eq!(sent, immediate(8, 0));
-        // 8 was told.
+        // Index 8 has already been sent, so it does not make 9 urgent.
         urgent_commit.raise(8);
         send.send(request(9, false)).unwrap();
         assert!(next(&mut requests).await.unwrap().2 >= wait);
-        // The last one is not lost with the end.
+        // The last notice is still sent when the input ends.
         send.send(request(10, false)).unwrap();
         drop(send);
         assert_eq!(next(&mut requests).await, immediate(10, 0));

@@ -1,8 +1,8 @@
-//! Decides when changes go to the checkpoint's backlog in memory instead of to disk.
+//! Decides when changes go to the checkpoint's in-memory backlog instead of to disk.
 //!
 //! Every hold adds a request with a random id, and removes it a minute later. Above a modest rate, writing these rows
-//! one by one would dominate the CPU time and memory of a node. The price of a backlog is a longer replay after a
-//! restart, and that the checkpoint cannot stand in for a corrupt snapshot while the node is stopped.
+//! one by one would dominate the CPU time and memory of a node. A backlog has two costs: replay after a restart takes
+//! longer, and the checkpoint cannot replace a snapshot that gets corrupted while the node is stopped.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use leasehold_state_machine::REQUEST_RETENTION_MS;
 use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
 use parking_lot::Mutex;
 
-/// From this many scattered requests per second on, changes are deferred.
+/// Rate of requests with non-consecutive ids at or above which changes are deferred.
 const SCATTERED_PER_SECOND_MIN: u32 = 1_000;
-/// The rate is measured over the time since the previous checkpoint, within these limits. The upper one lets a burst on
-/// an idle node count.
+/// The rate is measured over the time since the previous checkpoint, clamped to these limits. The upper limit ensures
+/// that a burst on an idle node is detected.
 const WINDOW_MIN: Duration = Duration::from_millis(300);
 const WINDOW_MAX: Duration = Duration::from_secs(2);
-/// How long after the last deferred changes the checkpoint catches up. Their ended requests are forgotten by then.
+/// Delay between the last deferred changes and the catch-up. Their ended requests have expired by then.
 const CATCH_UP_DELAY: Duration = Duration::from_millis(REQUEST_RETENTION_MS + 10_000);
-/// The most rows of a snapshot that are written to the checkpoint at once, which takes about a second.
+/// Maximum number of snapshot rows that are written directly to the checkpoint. This many take about a second.
 const DIRECT_INSTALL_ROWS_MAX: u64 = 100_000;
 
-/// Makes the checkpoint continue from a snapshot. A large one becomes the base of a backlog, because a node that wrote
-/// it to the checkpoint first would fall further behind than the snapshot has advanced it.
+/// Resets the checkpoint to a snapshot. A large snapshot becomes the base of a backlog instead: while writing it to the
+/// checkpoint, the node would fall behind by more than it gained from the snapshot.
 pub(crate) fn install(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
     if snapshot.header.row_count > DIRECT_INSTALL_ROWS_MAX {
         checkpoint.defer_install(snapshot)
@@ -31,7 +31,7 @@ pub(crate) fn install(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Resul
     }
 }
 
-/// All times are monotonic.
+/// Tracks the load to decide when to defer changes and when to catch up. All times are monotonic.
 #[derive(Debug)]
 pub(super) struct DeferralPolicy {
     last_checkpoint: Mutex<Duration>,
@@ -54,12 +54,10 @@ impl DeferralPolicy {
         is_busy
     }
 
-    /// Postpones catching up.
     pub(super) fn postpone_catch_up(&self, now: Duration) {
         *self.catch_up_at.lock() = now + CATCH_UP_DELAY;
     }
 
-    /// Whether it is time to catch up.
     pub(super) fn is_catch_up_due(&self, now: Duration) -> bool {
         now >= *self.catch_up_at.lock()
     }

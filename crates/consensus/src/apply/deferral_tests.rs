@@ -1,4 +1,4 @@
-//! Checkpoints, snapshots and restarts of a node that applies many holds.
+//! Tests of checkpoints, snapshots and restarts on a node that applies many holds.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The clock that a leader writes into the log (RULES.md, M44 to M47).
+//! The clock that a leader uses to stamp log entries (RULES.md, M44 to M47).
 
 use std::time::Duration;
 
@@ -6,37 +6,38 @@ use leasehold_state_machine::{LOG_TIME_STEP_MS_MAX, LeaderStamp, LogTime};
 
 const MICROS_PER_MS: u64 = 1_000;
 const STEP_MICROS_MAX: u64 = LOG_TIME_STEP_MS_MAX * MICROS_PER_MS;
-/// How long the clock goes on without word from a quorum. After that it stands until there is some. So an outage counts
-/// against holders for this long at most.
+/// How long the clock keeps running without contact with a quorum. It then stalls until the next contact, so an outage
+/// costs holders at most this much of their TTL.
 ///
-/// The proposer asks for word after 250 ms, and a disk may take as long to sync the entry that it writes for that. If
-/// the clock stood meanwhile, leases would last longer than they should.
+/// The proposer writes an entry after 250 ms without contact, and syncing that entry may take another 250 ms. If the
+/// clock stalled during that time, leases would last longer than they should.
 pub(crate) const QUORUM_SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// Log time as the present leader counts it, in µs.
+/// The current leader's log time, in µs.
 ///
-/// The clock starts once the leader has applied an entry of its own leader id: at the applied `now`, and as much later
-/// as [`super::unwritten_time`] says. It runs on the monotonic clock at rate `1 − drift_max` while a quorum follows this
-/// leader. It is never ahead of the applied `now` by more than `max_step`.
+/// The clock starts once the leader has applied an entry with its own leader id. Its initial value is the applied `now`
+/// plus the time tracked by [`super::unwritten_time`]. It advances with the monotonic clock at rate `1 − drift_max`
+/// while the leader has a quorum, and is never more than `max_step` ahead of the applied `now`.
 ///
-/// All other time is dropped and never caught up, so that an outage is not counted against holders. To catch up would
-/// end a lease early that was given while the clock stood.
+/// All other time is dropped permanently, so that an outage does not count against holders. Catching up would expire a
+/// lease early if it was granted while the clock was stalled.
 #[derive(Debug)]
 pub(crate) struct LeaderClock {
     drift_max_ppm: u32,
     running: Option<RunningClock>,
-    /// The time that was dropped so far while something could have ended, for the metric.
+    /// Total time dropped while deadlines were pending. Exported as a metric.
     dropped: Duration,
 }
 
 #[derive(Debug)]
 struct RunningClock {
     leader: LeaderStamp,
-    /// The clock showed this many µs of log time …
+    /// Log time at `base_at`, in µs.
     base_micros: u64,
-    /// … at this real time; it is computed from there, so that reading it often costs no rounding.
+    /// The real time that readings are computed from. A fixed base keeps frequent reads from accumulating rounding
+    /// errors.
     base_at: Duration,
-    /// Real time at which a quorum was last known to follow.
+    /// Real time of the last contact with a quorum.
     last_quorum_at: Duration,
 }
 
@@ -46,13 +47,13 @@ impl LeaderClock {
         Self { drift_max_ppm, running: None, dropped: Duration::ZERO }
     }
 
-    /// The leader id that the clock runs under.
+    /// Returns the leader id that the clock is running for.
     pub(crate) fn leader(&self) -> Option<LeaderStamp> {
         self.running.as_ref().map(|running| running.leader)
     }
 
-    /// Starts the clock when the leader has applied its first entry: at the applied `now`, after which log time went on
-    /// for `unwritten`. Does nothing if the clock already runs for this leader id.
+    /// Starts the clock at `applied` plus `unwritten`, once the leader has applied its first entry. Does nothing if the
+    /// clock is already running for this leader id.
     pub(crate) fn start(&mut self, leader: LeaderStamp, applied: LogTime, unwritten: Duration, real_time: Duration) {
         if self.leader() != Some(leader) {
             let base_micros = (applied.0 * MICROS_PER_MS).saturating_add(self.to_log_micros(unwritten));
@@ -60,21 +61,21 @@ impl LeaderClock {
         }
     }
 
-    /// The µs of log time in a span of real time.
+    /// Converts elapsed real time to log time, allowing for the maximum drift.
     fn to_log_micros(&self, elapsed: Duration) -> u64 {
         let micros = elapsed.as_micros() * u128::from(1_000_000 - self.drift_max_ppm) / 1_000_000;
         u64::try_from(micros).unwrap_or(u64::MAX)
     }
 
-    /// Stops the clock: this node does not lead any more.
+    /// Stops the clock when this node loses leadership.
     pub(crate) fn stop(&mut self) {
         self.running = None;
     }
 
-    /// Notes that a quorum follows this leader at this real time. The clock goes on from where it stands. If an entry
-    /// tells so, call this before the entry moves the applied `now` on.
+    /// Records contact with a quorum at `real_time`. A stalled clock resumes from its current reading. If the evidence
+    /// is a committed entry, this must be called before the entry advances the applied `now`.
     pub(crate) fn record_quorum_contact(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) {
-        // Before `now` moves on. Otherwise the clock would catch up, in steps, what had been held up.
+        // Clamp against the old `now`. Otherwise the clock would catch up on the dropped time step by step.
         self.advance(applied, real_time, has_deadlines);
         let Some(running) = self.running.as_mut() else { return };
         let stalled_for = real_time.saturating_sub(running.last_quorum_at + QUORUM_SILENCE_MAX);
@@ -85,8 +86,8 @@ impl LeaderClock {
         }
     }
 
-    /// The clock's reading at real time `real`, in µs of log time, held down to `applied + max_step`. Unless something
-    /// is `pending`, what is dropped does not count: the log of an idle cluster stands still.
+    /// Returns the reading at `real_time` in µs of log time, capped at `applied + max_step`. Dropped time is only
+    /// counted if `has_deadlines` is set, because log time normally does not advance in an idle cluster.
     fn advance(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) -> Option<u64> {
         let running = self.running.as_ref()?;
         let real_time = real_time.min(running.last_quorum_at + QUORUM_SILENCE_MAX);
@@ -104,7 +105,7 @@ impl LeaderClock {
         Some(bound)
     }
 
-    /// The log time to write into an entry, rounded down, and the leader id that it is stamped under.
+    /// Returns the log time for a new entry, rounded down, and the leader id to stamp it with.
     pub(crate) fn stamp(
         &mut self,
         applied: LogTime,
@@ -115,8 +116,7 @@ impl LeaderClock {
         Some((LogTime(micros / MICROS_PER_MS), self.leader()?))
     }
 
-    /// The real time until a stamp is later than `deadline`, so that what ends there is due. None while the clock does
-    /// not run.
+    /// Returns the real time until a stamp would be later than `deadline`, or `None` if the clock is not running.
     pub(crate) fn time_until_past(&self, deadline: LogTime, real_time: Duration) -> Option<Duration> {
         let running = self.running.as_ref()?;
         let target = deadline.0.saturating_add(1).saturating_mul(MICROS_PER_MS);
@@ -126,7 +126,7 @@ impl LeaderClock {
         Some(at.saturating_sub(real_time))
     }
 
-    /// The time that was dropped since the process started, while something was pending.
+    /// Returns the total time dropped while deadlines were pending, since the process started.
     pub(crate) fn dropped(&self) -> Duration {
         self.dropped
     }
@@ -154,13 +154,13 @@ mod tests {
     #[test]
     fn stamp_is_at_most_one_step_ahead_and_excess_is_dropped() {
         let mut clock = clock();
-        // Entries are taken all the time, and what they tell is applied late.
+        // The leader stays in contact with a quorum, but the applied time lags.
         for ms in (0..=30_000).step_by(250) {
             clock.record_quorum_contact(LogTime(5_000), Duration::from_millis(100_000 + ms), true);
         }
         assert_eq!(clock.stamp(LogTime(5_000), Duration::from_secs(130), true), Some((LogTime(6_000), LEADER)));
         assert!(clock.dropped() > Duration::from_secs(28));
-        // The entry is applied at once; nothing of the 29 s comes back.
+        // Once the entry is applied, the dropped 29 s are not recovered.
         assert_eq!(clock.stamp(LogTime(6_000), Duration::from_millis(130_010), true), Some((LogTime(6_009), LEADER)));
     }
 
@@ -172,7 +172,8 @@ mod tests {
         assert_eq!(clock.dropped(), Duration::ZERO);
     }
 
-    /// Its stamp at this time, and the next one, 50 ms after a quorum has taken that.
+    /// Stamps an entry at each of `stamped_at_ms` and commits them all at `recovered_at_ms`. Returns the last of these
+    /// stamps and a new one taken 50 ms after the recovery.
     fn stamps_across_outage(stamped_at_ms: &[u64], recovered_at_ms: u64) -> (LogTime, LogTime) {
         let mut clock = clock();
         let at = |ms| Duration::from_millis(100_000 + ms);
@@ -188,7 +189,7 @@ mod tests {
 
     #[test]
     fn quorum_outage_advances_clock_by_at_most_500_ms() {
-        // However many entries it writes meanwhile, and however long it takes.
+        // The bound holds regardless of the length of the outage and the number of entries written during it.
         for (stamped_at_ms, recovered_at_ms) in
             [(&[100][..], 30_000), (&[250, 500, 750, 1_000, 4_000], 4_001), (&[700], 701)]
         {
@@ -198,7 +199,7 @@ mod tests {
         }
     }
 
-    /// A disk that takes 400 ms for each sync; many entries go with one.
+    /// Each sync takes 400 ms and covers many entries.
     #[test]
     fn slow_disk_does_not_slow_clock() {
         let mut clock = clock();
@@ -217,13 +218,13 @@ mod tests {
         assert!((64_930..=64_950).contains(&stamp.0), "{stamp}");
     }
 
-    /// A lease that is given while the clock stands lasts in full.
+    /// A lease granted while the clock is stalled must still last for its full TTL.
     #[test]
     fn log_time_never_advances_faster_than_real_time() {
         let mut clock = clock();
         let mut applied = LogTime(5_000);
         let mut stamps: Vec<(u64, u64)> = Vec::new();
-        // Silences of all lengths, one after the other.
+        // The gaps between quorum contacts get progressively longer.
         let mut last_contact_ms = 0;
         for ms in (0..40_000_u64).step_by(50) {
             let real_time = Duration::from_millis(100_000 + ms);

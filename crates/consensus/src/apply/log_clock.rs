@@ -24,7 +24,6 @@ impl LogClock {
         Self { leader: Mutex::new(LeaderClock::new(drift_max_ppm)), unwritten, proposer_wake, leader_term }
     }
 
-    /// Whether this node leads the term now.
     pub(crate) fn is_leader_in(&self, term: u64) -> bool {
         self.leader_term.load(Ordering::Relaxed) == term
     }

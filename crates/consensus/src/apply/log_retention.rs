@@ -1,15 +1,15 @@
-//! What the log is kept for, beyond the newest snapshot.
+//! Retains log entries for peers that are catching up from a snapshot.
 //!
-//! openraft purges the log up to a new snapshot. A peer that is still being sent the snapshot before that would then
-//! miss the entries after it. It would need the next snapshot, and so on for as long as the cluster is busy. So
-//! openraft is told of a new snapshot only after the transfers under way have ended, and after the peers that took a
-//! snapshot have got beyond the new one with the entries that follow.
+//! openraft purges the log up to each new snapshot. A peer that is still receiving the previous snapshot would then
+//! miss the entries that follow it and need another snapshot, repeatedly, for as long as the cluster is busy. A new
+//! snapshot is therefore reported to openraft only after all transfers have finished and their recipients have
+//! replicated the log up to it.
 //!
-//! openraft purges nothing that it still has to send to a peer entry by entry. A peer that is always slower than the
-//! others would make the log grow for ever. So at some point such a peer is cut off, and gets a snapshot.
+//! openraft does not purge entries that it still has to replicate, so a persistently slow peer would make the log grow
+//! without bound. Beyond a limit, such a peer gets a snapshot instead.
 //!
-//! A peer that needs a second snapshot would go on like that. So from then on only the disk bounds what is kept for it,
-//! and new entries are slowed when the log comes close to that (`node::log_compaction`).
+//! A peer that needs a second snapshot would probably keep needing new ones. For such a peer, retention is limited only
+//! by disk space, and proposals are throttled as the log approaches that limit (`node::log_compaction`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,31 +17,31 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// The most entries that are kept for the sake of one peer, until it needs a second snapshot.
+/// Maximum number of entries retained for a peer, unless it has needed a second snapshot.
 const RETAINED_ENTRIES_MAX: u64 = 400_000;
-/// A peer that took a snapshot and has made no progress for this long is taken for gone. No entries are kept for it.
+/// A snapshot recipient that makes no progress for this long is considered down, and no entries are retained for it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// A peer that is no further behind than this counts as caught up. Far more entries are kept behind each snapshot.
+/// A peer that lags by at most this many entries counts as caught up. Far more entries are kept behind each snapshot.
 const CAUGHT_UP_LAG_MAX: u64 = 1_000;
 
-/// The peers that are taking a snapshot from this node, or have taken one. Cheap to clone.
+/// Tracks peers that are receiving a snapshot from this node or are catching up from one. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct SnapshotTransfers {
     recipients: Arc<watch::Sender<SnapshotRecipients>>,
     /// Index of the last applied entry.
     applied: watch::Receiver<u64>,
-    /// Entries before this one go even if a peer needs them, because the log takes too much of the disk. It is set
-    /// again for as long as that lasts.
+    /// Entries before this index are purged even if a peer needs them, because the log uses too much disk space. It is
+    /// set repeatedly while that condition lasts.
     retain_from: Arc<watch::Sender<u64>>,
 }
 
 #[derive(Default)]
 struct SnapshotRecipients {
-    /// Snapshots that are being sent.
+    /// Number of snapshots being sent.
     in_flight: usize,
-    /// The peers that have taken a snapshot, and the last entry that each of them is known to have.
+    /// The matching log index of each peer that is catching up from a snapshot.
     catching_up: BTreeMap<u64, u64>,
-    /// How many snapshots each peer has taken since it last had the whole log.
+    /// Number of snapshots that each peer has received since it was last caught up.
     snapshot_counts: BTreeMap<u64, u32>,
 }
 
@@ -59,7 +59,7 @@ impl SnapshotRecipients {
     }
 }
 
-/// A snapshot that is being sent. The transfer ends when this is dropped.
+/// Guard for a snapshot that is being sent. Dropping it ends the transfer.
 pub(crate) struct SnapshotTransferGuard(SnapshotTransfers);
 
 impl SnapshotTransfers {
@@ -72,7 +72,7 @@ impl SnapshotTransfers {
         SnapshotTransferGuard(self.clone())
     }
 
-    /// Notes that the log of a peer is the same as this node's up to an entry.
+    /// Records that the peer's log matches this node's log up to `matching`.
     pub(crate) fn record_matching(&self, peer: u64, matching: u64) {
         if self.recipients.borrow().snapshot_counts.is_empty() {
             return;
@@ -88,7 +88,7 @@ impl SnapshotTransfers {
         });
     }
 
-    /// Forgets all peers. This node no longer leads, or it stops, and sends nothing more.
+    /// Stops tracking all peers. Called when this node loses leadership or shuts down.
     pub(crate) fn clear(&self) {
         self.recipients.send_if_modified(|recipients| {
             recipients.snapshot_counts.clear();
@@ -96,41 +96,41 @@ impl SnapshotTransfers {
         });
     }
 
-    /// Whether a peer is catching up that has needed more than one snapshot for it.
+    /// Returns whether a peer that is still catching up has needed more than one snapshot.
     pub(crate) fn has_repeated_transfer(&self) -> bool {
         self.recipients.borrow().any_needed_multiple_snapshots()
     }
 
-    /// Notes that the log is far too long. Entries before this one are neither sent to peers that lag nor kept for
+    /// Called when the log is far too large. Entries before `index` are no longer retained for lagging peers or sent to
     /// them.
     pub(crate) fn set_retain_from(&self, index: u64) {
         self.retain_from.send_replace(index);
     }
 
-    /// Whether a peer whose log ends at `matching` gets a snapshot instead of the entries that follow.
+    /// Returns whether a peer whose log ends at `matching` should get a snapshot instead of entries.
     pub(crate) fn needs_snapshot(&self, peer: u64, matching: u64) -> bool {
         let is_far_behind = matching.saturating_add(RETAINED_ENTRIES_MAX) < *self.applied.borrow();
         is_far_behind && !self.recipients.borrow().needed_multiple_snapshots(peer)
             || matching < *self.retain_from.borrow()
     }
 
-    /// Returns once none of the peers that took a snapshot has made progress for [`STALL_TIMEOUT`].
+    /// Returns once no snapshot recipient has made progress for [`STALL_TIMEOUT`].
     async fn wait_until_all_stalled(&self) {
         let mut recipients = self.recipients.subscribe();
-        // A transfer may take longer than that, and comes to an end.
+        // The timeout does not apply during a transfer, which may take longer but always ends.
         while recipients.wait_for(|recipients| recipients.in_flight == 0).await.is_ok()
             && matches!(tokio::time::timeout(STALL_TIMEOUT, recipients.changed()).await, Ok(Ok(())))
         {}
     }
 
-    /// Returns when the log may be purged for the sake of a new snapshot, whose last entry is `snapshot`. That is when
-    /// no peer needs the older entries, or when the log has grown too long since.
+    /// Waits until the log may be purged up to the index `snapshot`: either no peer needs the older entries, or the log
+    /// has grown too long to retain them.
     pub(crate) async fn wait_until_purgeable(&self, snapshot: u64) {
         let (mut recipients, mut applied) = (self.recipients.subscribe(), self.applied.clone());
         let mut retain_from = self.retain_from.subscribe();
         let is_log_too_long =
             |applied: &u64| *applied >= snapshot.saturating_add(RETAINED_ENTRIES_MAX) && !self.has_repeated_transfer();
-        // If one of the senders is gone, the node has stopped.
+        // A closed channel means that the node has stopped.
         tokio::select! {
             biased;
             _ = recipients.wait_for(|recipients| recipients.have_all_reached(snapshot)) => {}
@@ -152,7 +152,7 @@ impl SnapshotTransfers {
 }
 
 impl SnapshotTransferGuard {
-    /// Notes that the peer has the snapshot, whose last entry is `last`.
+    /// Records that the peer has received the snapshot, whose last entry is `last`.
     pub(crate) fn complete(self, peer: u64, last: u64) {
         self.0.recipients.send_modify(|recipients| {
             recipients.catching_up.insert(peer, last);

@@ -1,4 +1,4 @@
-//! What the applier publishes to the layers above it.
+//! The state that the applier publishes to higher layers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -17,21 +17,21 @@ use crate::types::clock::Clock;
 /// State that the applier writes and other tasks read.
 pub(crate) struct PublishedState {
     pub(crate) clock: Clock,
-    /// Only the applier writes. Readers hold the lock only for a moment.
+    /// Written only by the applier. Readers must hold the lock only briefly.
     pub(crate) state: RwLock<StateMachine>,
     pub(crate) log_clock: LogClock,
     /// The index of the last applied entry. Linearizable reads wait for it.
     pub(crate) applied: watch::Sender<u64>,
     pub(super) observer: Arc<dyn ApplyObserver>,
-    /// State hashes that nodes compare. The applier records them.
+    /// State hashes that the applier records for comparison between nodes.
     pub(crate) state_hashes: Mutex<StateHashes>,
-    /// The highest format level that this node may apply.
+    /// Rejects entries and snapshots above the format level that this node supports.
     pub(crate) level_guard: LevelGuard,
-    /// What followers must hear of at once, while this node leads.
+    /// The index up to which this node, as the leader, must notify followers of commits immediately.
     pub(crate) urgent_commit: UrgentCommit,
-    /// The earliest pending deadline after the last applied entry. `u64::MAX` if there is none.
+    /// The earliest pending deadline after the last applied entry, or `u64::MAX` if there is none.
     earliest_deadline: AtomicU64,
-    /// Applied log time, for readers that need nothing else of the tables.
+    /// The applied log time, readable without locking `state`.
     now: AtomicU64,
     /// The format level after the last applied entry.
     current_level: AtomicU32,
@@ -67,7 +67,8 @@ impl PublishedState {
         Arc::new(published)
     }
 
-    /// Publishes what the proposer and callers need to know of tables that have just changed.
+    /// Updates the values that can be read without locking the state, and wakes the proposer if the earliest deadline
+    /// has moved closer. Called after the state has changed.
     pub(crate) fn publish(&self, state: &StateMachine) {
         self.log_clock.unwritten.reset(self.clock.monotonic());
         let earliest = state.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
@@ -78,20 +79,19 @@ impl PublishedState {
         }
     }
 
-    /// The index of the last applied entry, and the state after it. None before the first entry.
+    /// Returns the index of the last applied entry and the state hash, or `None` if no entry has been applied.
     pub(crate) fn current_hash(&self) -> Option<(u64, StateHash)> {
         let mut state = self.state.write();
         let entry = state.applied()?;
         Some((entry.index, StateHash { leader: entry.leader, hash: state.state_hash() }))
     }
 
-    /// The format level after the last entry that this node has applied. Before the cluster is founded it is the lowest
-    /// one.
+    /// Returns the format level after the last applied entry. Before bootstrap, this is the lowest level.
     pub(crate) fn current_level(&self) -> u32 {
         self.current_level.load(Ordering::Acquire)
     }
 
-    /// Applied log time.
+    /// Returns the applied log time.
     pub(crate) fn now(&self) -> LogTime {
         LogTime(self.now.load(Ordering::Acquire))
     }

@@ -1,4 +1,4 @@
-//! What a node finds in its data folder when it starts (RULES.md, M67 and M68).
+//! Recovers the log and the state from the data directory at startup (RULES.md, M67 and M68).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,21 +19,21 @@ use crate::storage::{Backend, Storage};
 use crate::types::runtime::spawn_blocking;
 use crate::types::{LogId, StartError, StoredMembership, entry_id, log_id, stored_membership};
 
-/// How much of the log is read at a time.
+/// Maximum number of bytes per log read.
 const READ_BYTES: usize = 4 << 20;
 
-/// Everything that was found in a data folder. The parts agree with each other.
+/// The contents of a data directory after recovery. All parts are consistent with each other.
 pub(crate) struct RecoveredStorage {
     pub(crate) log: LogStore,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) state: StateMachine,
     pub(crate) snapshot: Option<SnapshotFile>,
-    /// What the tables have and the log lacks.
+    /// Tracks entries that are in the state but missing from the log.
     pub(crate) state_ahead: StateAheadOfLog,
 }
 
-/// Opens the log, the checkpoint and the newest snapshot, and makes them agree. Refuses tables of a higher level than
-/// this node supports, and leaves them as they are.
+/// Opens the log, the checkpoint and the newest snapshot, and reconciles them. Fails, leaving the stored state
+/// unchanged, if its format level is higher than this node supports.
 pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> Result<RecoveredStorage, StartError> {
     let (log_dir, checkpoint_dir, snapshot_dir) = (dir.log(), dir.checkpoint(), dir.snapshots());
     let work = move || open_all(&storage, &log_dir, &checkpoint_dir, &snapshot_dir, level_max);
@@ -41,9 +41,9 @@ pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> 
     if let Some(applied) = recovered.state.applied()
         && !log_covers(&recovered.log, log_id(applied))?
     {
-        // A follower applies entries before they are on its own disk, and installs a snapshot before its log knows of
-        // it. So after a crash the tables can be ahead of the log. The log may also end in entries that a former leader
-        // never committed.
+        // A follower applies entries before they are on its own disk, and installs a snapshot before updating its log,
+        // so the state can be ahead of the log after a crash. The log may also end in uncommitted entries from a former
+        // leader.
         let last = recovered.log.last().map(|id| id.index);
         tracing::warn!(applied = applied.index, last, "the checkpoint is ahead of the log");
         let resumed = match find_resume_point(&recovered, applied)? {
@@ -65,14 +65,16 @@ fn log_error(error: io::Error) -> StartError {
     StartError::Data(format!("the log cannot be used: {error}"))
 }
 
-/// Whether the log has this committed entry, or has had it.
+/// Returns whether the log contains this committed entry or has purged it.
 fn log_covers(log: &LogStore, id: LogId) -> Result<bool, StartError> {
     let is_long_enough = log.last().is_some_and(|last| last.index >= id.index);
     Ok(is_long_enough && !log.conflicts_with(id).map_err(log_error)?)
 }
 
-/// The last entry that log or snapshot show to be committed, for tables that go further. The other nodes send again
-/// what follows it. None: there may be no other node, or nothing is known to be committed.
+/// For a state that is ahead of the log, finds the last entry that the log or the snapshot shows to be committed. The
+/// leader will resend the entries after it.
+///
+/// Returns `None` if there is no other voter to resend them, or if there is no such entry before `applied`.
 fn find_resume_point(
     recovered: &RecoveredStorage,
     applied: EntryId,
@@ -100,7 +102,7 @@ fn find_resume_point(
     Ok(Some((committed, StateAheadOfLog::new(applied, committed, membership))))
 }
 
-/// The last membership in the part of the log that is known to be committed.
+/// Returns the last membership in the part of the log that is known to be committed.
 fn last_membership(log: &LogStore) -> io::Result<Option<StoredMembership>> {
     let end = log.committed().map_or(0, |committed| committed.index + 1);
     let (mut next, mut found) = (log.purged().map_or(0, |purged| purged.index + 1), None);
@@ -117,7 +119,8 @@ fn last_membership(log: &LogStore) -> io::Result<Option<StoredMembership>> {
     Ok(found)
 }
 
-/// A snapshot of the tables as they are. One that was just installed is enough, and there may be no room for another.
+/// Returns a snapshot of the recovered state. An existing snapshot at the same entry is reused, because the disk may
+/// have no space for a second one.
 async fn ensure_snapshot(
     recovered: &RecoveredStorage,
     applied: EntryId,
@@ -133,14 +136,14 @@ async fn ensure_snapshot(
     Ok(written.map_err(|error| StartError::Data(error.to_string()))?.or(snapshot))
 }
 
-/// Makes the log go on after this entry, which is in a snapshot if the log does not reach it: openraft insists on that,
-/// and a power cut may take the checkpoint.
+/// Makes the log continue after `id`. If the log does not cover `id`, a snapshot must include it: openraft requires
+/// that, and the checkpoint may not survive a power failure.
 async fn resume_log_after(log: &mut LogStore, id: LogId) -> Result<(), StartError> {
     if log_covers(log, id)? {
         return Ok(());
     }
     if log.conflicts_with(id).map_err(log_error)? {
-        // The snapshot holds everything that was acknowledged of this log.
+        // Safe to discard: the snapshot includes every entry of this log that was acknowledged.
         log.truncate_after(None).await.map_err(log_error)?;
     }
     log.purge_through(id).await.map_err(log_error)
@@ -157,8 +160,7 @@ fn open_all(
     let log = LogStore::open(log_dir, storage).map_err(|error| data_error(&error))?;
     failpoint!("recovery::log::after").map_err(|error| data_error(&error))?;
     std::fs::create_dir_all(snapshot_dir).map_err(|error| data_error(&error))?;
-    // The folders of the log and the snapshots must outlast a power cut. Without them the node would take itself for a
-    // new one.
+    // The log and snapshot directories must survive a power failure, or the node would restart as a new node.
     files::sync_parent(snapshot_dir).map_err(|error| data_error(&error))?;
     let (snapshot, corruption) = match SnapshotFile::newest(snapshot_dir) {
         Err(corruption @ SnapshotError::Corrupt { .. }) => (None, Some(corruption)),
@@ -167,7 +169,7 @@ fn open_all(
     failpoint!("recovery::snapshot::after").map_err(|error| data_error(&error))?;
     let purged = log.purged().map(|id| id.index);
     let level = LevelGuard::new(level_max);
-    // A snapshot that ends before the log begins is of no use.
+    // Ignore a snapshot that ends before the log begins.
     let snapshot = snapshot.filter(|file| file.header.last_entry.map(|id| id.index) >= purged);
     let can_rebuild = purged.is_none() || snapshot.is_some();
     let (checkpoint, state) = open_checkpoint(storage.backend(), checkpoint_dir, &level, can_rebuild)?;
@@ -178,8 +180,8 @@ fn open_all(
     })? {
         StateSource::Checkpoint(state) => *state,
         StateSource::Empty => {
-            // A crash cut off the replacement of the checkpoint, before there was any snapshot. What is left of it is
-            // of no use.
+            // A crash interrupted the replacement of the checkpoint before any snapshot existed. Discard the partial
+            // checkpoint.
             if checkpoint.is_replacing() {
                 checkpoint.replace(Vec::new()).map_err(|error| data_error(&error))?;
                 tracing::info!("rebuilding the state from the log");
@@ -190,7 +192,7 @@ fn open_all(
             let head = file.state_header().map_err(|error| data_error(&error))?;
             level.check_state("snapshot", &file.path, head.level).map_err(level_error)?;
             let state = file.load().map_err(|error| data_error(&error))?;
-            // The checkpoint may need the room that older snapshots take.
+            // The checkpoint may need the disk space used by older snapshots.
             file.remove_older(snapshot_dir).map_err(|error| data_error(&error))?;
             failpoint!("recovery::install::before").map_err(|error| data_error(&error))?;
             deferral::install(&checkpoint, file).map_err(|error| data_error(&error))?;
@@ -203,10 +205,10 @@ fn open_all(
             state
         }
     };
-    // What is purged must be in a snapshot. openraft sends the newest snapshot to other nodes, however old it is.
+    // Purged entries must be covered by a snapshot, because openraft sends peers the newest snapshot however old it is.
     let snapshot = match snapshot {
         None if purged.is_some() => {
-            // None that is there can be used, and a full disk has no other room.
+            // The existing snapshots are unusable, and a full disk needs their space for the new one.
             SnapshotFile::remove_all(snapshot_dir).map_err(|error| data_error(&error))?;
             SnapshotFile::write(snapshot_dir, &checkpoint).map_err(|error| data_error(&error))?
         }
@@ -225,8 +227,8 @@ fn applied_index(state: &StateMachine) -> Option<u64> {
     state.applied().map(|id| id.index)
 }
 
-/// Chooses the newest state that the log continues. A snapshot given here is one of these. A checkpoint behind the
-/// purge point is not.
+/// Chooses the newest state that the log can be replayed onto. `snapshot` must already meet that condition. A
+/// checkpoint from before the purge point is ignored.
 fn choose_state_source(
     checkpoint: Option<StateMachine>,
     snapshot: Option<&SnapshotFile>,
@@ -251,8 +253,9 @@ fn level_error(error: UnsupportedLevel) -> StartError {
     StartError::UnsupportedLevel(error.to_string())
 }
 
-/// Opens the checkpoint. One that cannot be used is thrown away if the snapshot and the log hold everything
-/// (`expendable`). One of a higher level than this node supports is not even read: it is whole, and for another build.
+/// Opens and loads the checkpoint. An unusable checkpoint is discarded if `can_rebuild` is set, meaning that the
+/// snapshot and the log cover all entries. A checkpoint at an unsupported format level is neither loaded nor discarded,
+/// because it is valid for a newer build.
 fn open_checkpoint(
     backend: &dyn Backend,
     dir: &Path,

@@ -1,4 +1,4 @@
-//! Log, checkpoint and snapshot that a crash left at different positions.
+//! Tests of recovery when a crash has left the log, the checkpoint and the snapshot at different indexes.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -23,7 +23,7 @@ fn applied_through(index: u64) -> StateMachine {
     state
 }
 
-/// A folder whose log holds the entries `from..=to`, whose checkpoint is of entry `checkpoint`.
+/// Creates a data directory with the log entries `from..=to` and a checkpoint at the index `checkpoint`.
 async fn prepare_data_dir(from: u64, to: u64, checkpoint: u64) -> (TempDir, DataDir) {
     let temp_dir = TempDir::new().unwrap();
     let dir = DataDir::lock(temp_dir.path()).unwrap();
@@ -48,7 +48,7 @@ async fn recovery_uses_checkpoint_within_log() {
     assert_eq!((applied_index(&recovered.state), recovered.log.last()), (Some(5), Some(id(9))));
 }
 
-/// The node would go on over a gap in the log, with other tables than the other nodes.
+/// Using the checkpoint would skip entries, and the node's state would diverge.
 #[tokio::test]
 async fn checkpoint_before_purge_point_is_not_used() {
     let (_temp_dir, dir) = prepare_data_dir(8, 9, 5).await;
@@ -60,7 +60,7 @@ async fn checkpoint_before_purge_point_is_not_used() {
     assert_eq!(applied_index(&recovered.state), Some(8));
 }
 
-/// A follower applies before its own flush. openraft takes a log that ends before the applied state for a lost one.
+/// A follower applies entries before it flushes them. openraft treats a log that ends before the applied state as lost.
 #[tokio::test]
 async fn log_shorter_than_checkpoint_is_purged_to_checkpoint() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 20).await;
@@ -69,8 +69,8 @@ async fn log_shorter_than_checkpoint_is_purged_to_checkpoint() {
     assert_eq!((recovered.log.purged(), recovered.log.last()), (Some(id(20)), Some(id(20))));
 }
 
-/// A leader that was cut off wrote entries that no other node has. It came back, installed a snapshot, and was killed
-/// before its log knew of that. openraft refuses such a log at each start.
+/// A partitioned leader wrote entries that no other node has. It then reconnected, installed a snapshot, and was killed
+/// before updating its log. openraft would reject that log on every start.
 #[tokio::test]
 async fn log_conflicting_with_snapshot_resumes_from_snapshot() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 2).await;
@@ -89,7 +89,7 @@ async fn log_conflicting_with_snapshot_resumes_from_snapshot() {
     }
 }
 
-/// One flipped bit is no reason to stay away while the checkpoint is whole.
+/// A corrupt snapshot must not prevent startup while the checkpoint is intact.
 #[tokio::test]
 async fn corrupt_snapshot_is_rebuilt_from_checkpoint() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
@@ -105,7 +105,7 @@ async fn corrupt_snapshot_is_rebuilt_from_checkpoint() {
     );
 }
 
-/// openraft would send it to a peer again and again, which would never come to the beginning of the log.
+/// openraft would keep sending the stale snapshot to a peer, which would never reach the start of the log.
 #[tokio::test]
 async fn snapshot_before_purge_point_is_rebuilt() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
@@ -115,7 +115,7 @@ async fn snapshot_before_purge_point_is_rebuilt() {
     assert_eq!(recovered.snapshot.unwrap().header.last_entry.unwrap().index, 5);
 }
 
-/// Writes a snapshot of entry `snapshot`, and a checkpoint of entry 20, of a cluster with three voters.
+/// Writes a snapshot at the index `snapshot` and a checkpoint at index 20, for a cluster with three voters.
 fn write_state_ahead_of_log(dir: &DataDir, snapshot: u64) {
     let nodes: BTreeMap<u64, Member> = (1..=3).map(|node| (node, Member::default())).collect();
     let voters = Membership::new(vec![nodes.keys().copied().collect()], nodes).unwrap();
@@ -129,10 +129,10 @@ fn write_state_ahead_of_log(dir: &DataDir, snapshot: u64) {
     store.flush().unwrap();
 }
 
-/// The disk may be full. The other nodes send again what the log lacks.
+/// The disk may be too full for a new snapshot. The leader resends the missing entries instead.
 #[tokio::test]
 async fn state_ahead_of_log_needs_no_new_snapshot_with_multiple_voters() {
-    // The log has the last entry of the first snapshot, and not that of the second.
+    // The first snapshot ends within the log, and the second ends beyond it.
     for (snapshot, log_purged) in [(5, 2), (12, 12)] {
         let (_temp_dir, dir) = prepare_data_dir(3, 9, 2).await;
         write_state_ahead_of_log(&dir, snapshot);
@@ -145,7 +145,7 @@ async fn state_ahead_of_log_needs_no_new_snapshot_with_multiple_voters() {
     }
 }
 
-/// There may be no room for it twice.
+/// The disk may have no space for a second copy.
 #[tokio::test]
 async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 20).await;
@@ -160,7 +160,7 @@ async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
     );
 }
 
-/// A process that ended while it read the checkpoint may have been killed for any reason.
+/// A process that died while reading the checkpoint may have been killed for an unrelated reason.
 #[tokio::test]
 async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
@@ -168,7 +168,7 @@ async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
     let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
     assert_eq!(applied_index(&recovered.state), Some(5));
     drop(recovered);
-    // Now there is a snapshot; without it the same again, with garbage.
+    // Recovery wrote a snapshot. Remove it and repeat with a corrupt checkpoint.
     std::fs::remove_dir_all(dir.snapshots()).unwrap();
     let rows = dir.checkpoint().join("db");
     std::fs::write(&rows, b"this is no database, this is garbage of a length that looks like something").unwrap();
@@ -178,7 +178,7 @@ async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
     assert!(std::fs::read(&rows).unwrap().starts_with(b"this is no database"));
 }
 
-/// Before there is a snapshot, the log has it all.
+/// Until the first snapshot, the log contains every entry.
 #[tokio::test]
 async fn interrupted_checkpoint_replacement_is_rebuilt_from_log() {
     let (_temp_dir, dir) = prepare_data_dir(0, 9, 5).await;
@@ -190,7 +190,7 @@ async fn interrupted_checkpoint_replacement_is_rebuilt_from_log() {
     drop(store);
     let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
     assert_eq!((applied_index(&recovered.state), recovered.log.last()), (None, Some(id(9))));
-    // It can be written again.
+    // The checkpoint is writable again.
     recovered.checkpoint.write(applied_through(7).take_changes()).unwrap();
     assert_eq!(recovered.checkpoint.load().unwrap().as_ref().and_then(applied_index), Some(7));
 }

@@ -1,4 +1,4 @@
-//! The snapshots of this node.
+//! Storage of this node's snapshots.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,13 +14,13 @@ use crate::apply::log_retention::SnapshotTransfers;
 use crate::apply::published::PublishedState;
 use crate::types::runtime::spawn_blocking;
 
-/// The pause before a full disk is checked again for room for a snapshot.
+/// Delay before a full disk is checked again for space for a snapshot.
 pub(super) const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// How often the disk is checked before the snapshot is tried all the same.
+/// Number of disk space checks after which the snapshot is attempted anyway.
 const DISK_SPACE_CHECKS_MAX: usize = 12;
 
-/// The snapshots of this node: their folder, and the newest file in it.
+/// The snapshot directory and the newest snapshot in it.
 pub(crate) struct SnapshotStore {
     pub(crate) dir: PathBuf,
     pub(crate) newest: Mutex<Option<SnapshotFile>>,
@@ -36,17 +36,18 @@ impl SnapshotStore {
         Arc::new(Self { dir, newest: Mutex::new(newest), requested: Notify::new(), transfers })
     }
 
-    /// Waits until the disk has room for a snapshot that is a little larger than the newest. It does not wait for ever,
-    /// because the tables may have become smaller.
+    /// Waits until the disk has space for a snapshot slightly larger than the newest one. The wait is bounded, because
+    /// the state may have shrunk.
     ///
-    /// A disk without that room may still hold the log for a long time, and openraft ends a node whose snapshot fails.
+    /// A disk without that much space may still accommodate the log for a long time, whereas openraft stops a node
+    /// whose snapshot fails.
     pub(super) async fn wait_for_disk_space(&self) {
         let Some(newest) = self.newest.lock().clone() else { return };
-        // A snapshot that a crash left, or that came too late, takes the room of the next one.
+        // Free the space used by snapshots that were left by a crash or were already outdated when they were written.
         self.remove_older(&newest).await;
         let bytes = newest.bytes;
         for attempt in 0..DISK_SPACE_CHECKS_MAX {
-            // Some file systems do not say how much room they have.
+            // Some file systems do not report their size.
             let Some(disk) = statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0) else { return };
             let free = disk.f_bavail.saturating_mul(disk.f_frsize);
             if free >= bytes + bytes / 8 {
@@ -71,12 +72,12 @@ impl SnapshotStore {
         }
     }
 
-    /// Makes `file`, which is safely on disk, the newest snapshot, and removes the older ones.
+    /// Makes `file`, which must already be durable, the newest snapshot, and removes older ones.
     pub(super) async fn set_newest(&self, file: SnapshotFile) {
         {
             let mut newest = self.newest.lock();
-            // A snapshot that came from the leader meanwhile is newer than one that was written here. The next snapshot
-            // removes this one.
+            // A newer snapshot was received from the leader while this one was being written. The next snapshot will
+            // remove this file.
             if newest.as_ref().is_some_and(|newest| newest.header.last_entry > file.header.last_entry) {
                 return;
             }

@@ -1,11 +1,12 @@
-//! Tables that have more than the log, after a crash.
+//! Handles a recovered state that is ahead of the log after a crash.
 //!
-//! A node may apply entries before they are on its own disk, if a majority without it has them. So its checkpoint can
-//! hold more than its log. After a crash, the other nodes send what the log lacks once more. openraft is told that no
-//! more is applied than log and snapshot show to be committed, and the tables pass over what they have already.
+//! A node may apply entries before they are on its own disk, if a majority of other nodes has stored them. Its
+//! checkpoint can therefore be ahead of its log. After a crash, the leader resends the missing entries. The applied
+//! index reported to openraft is the last entry that the log or the snapshot shows to be committed, and the applier
+//! skips entries that the state already includes.
 //!
-//! The log could also be forgotten up to the checkpoint. But what is forgotten must be in a snapshot, and a full disk
-//! has no room for another one.
+//! The alternative is to purge the log up to the checkpoint. However, purged entries must be covered by a snapshot, and
+//! a full disk has no space for a new one.
 
 use std::io;
 
@@ -14,35 +15,36 @@ use parking_lot::Mutex;
 
 use crate::types::{LogId, StoredMembership, conflicts_with_applied, log_id};
 
-/// What the tables have that openraft does not know to be applied.
+/// Tracks entries that the state includes but that openraft does not consider applied.
 #[derive(Debug, Default)]
 pub(crate) struct StateAheadOfLog(Mutex<Option<AppliedGap>>);
 
 #[derive(Debug, Clone)]
 struct AppliedGap {
-    /// The last entry that the tables include.
+    /// The last entry that the state includes.
     state_applied: EntryId,
     reported_applied: (Option<LogId>, StoredMembership),
 }
 
 impl StateAheadOfLog {
-    /// The tables go up to `tables`. openraft is told that `committed` is the last applied entry, and the membership of
-    /// that time.
+    /// Creates a tracker for a state that includes entries up to `state_applied`. `committed` is reported to openraft
+    /// as the last applied entry, and `membership` must be the membership at that entry.
     pub(crate) fn new(state_applied: EntryId, committed: LogId, membership: StoredMembership) -> Self {
         Self(Mutex::new(Some(AppliedGap { state_applied, reported_applied: (Some(committed), membership) })))
     }
 
-    /// What openraft is told of the tables when it starts. None: what is so.
+    /// Returns the applied entry and membership to report to openraft at startup, or `None` if the state is not ahead.
     pub(crate) fn reported_applied(&self) -> Option<(Option<LogId>, StoredMembership)> {
         self.0.lock().as_ref().map(|ahead| ahead.reported_applied.clone())
     }
 
-    /// Whether the tables still have more than openraft knows. A snapshot of them would confuse it.
+    /// Returns whether the state is still ahead of openraft's applied index. No snapshot should be built during that
+    /// time, because openraft would not expect its index.
     pub(crate) fn is_active(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    /// Whether the tables include this committed entry already. Ask for each entry, in order.
+    /// Returns whether the state already includes this committed entry. Must be called for every entry, in log order.
     pub(crate) fn check_already_applied(&self, entry: EntryId) -> io::Result<bool> {
         let mut ahead = self.0.lock();
         let Some(state_applied) = ahead.as_ref().map(|ahead| ahead.state_applied) else { return Ok(false) };

@@ -1,34 +1,31 @@
-//! State hashes of this node at the log positions that all nodes compare.
+//! This node's state hashes at the log indexes that all nodes compare.
 
 use std::collections::BTreeMap;
 
 use leasehold_state_machine::{EntryId, LeaderStamp};
 
-/// Every entry whose index is a multiple of this is a position. All nodes apply that entry, so all know their hash
-/// after it.
+/// A hash is recorded after every entry whose index is a multiple of this, so all nodes hash at the same indexes.
 pub(crate) const HASH_INTERVAL: u64 = 64;
-/// How many positions are remembered. They cover 65,536 entries, which is more than a follower lags while it takes
-/// calls.
+/// Number of hashes to keep. They cover 65,536 entries, which exceeds the lag of any follower that is serving requests.
 const HASHES_MAX: usize = 1_024;
-/// The most positions in one answer to a peer.
 pub(crate) const HASHES_PER_RESPONSE_MAX: usize = 512;
 
-/// The newest positions, by log index. Positions before a restart, or before a snapshot was installed, are not known.
+/// The most recent state hashes, by log index. Hashes from before a restart or a snapshot installation are not kept.
 #[derive(Debug, Default)]
 pub(crate) struct StateHashes {
     hashes: BTreeMap<u64, StateHash>,
 }
 
-/// The state after one entry. Nodes whose logs differ there have different states, and no fault.
+/// The hash of the state after one entry. Hashes are only comparable between nodes that have the same entry at that
+/// index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StateHash {
-    /// Who wrote the entry.
+    /// The leader that wrote the entry.
     pub(crate) leader: LeaderStamp,
     pub(crate) hash: u128,
 }
 
 impl StateHashes {
-    /// Whether the state after this entry is to be recorded.
     pub(crate) fn should_record(index: u64) -> bool {
         index.is_multiple_of(HASH_INTERVAL)
     }
@@ -41,23 +38,21 @@ impl StateHashes {
         }
     }
 
-    /// Forgets everything, because another state replaced the tables.
+    /// Discards all hashes. Called when a snapshot replaces the state.
     pub(crate) fn clear(&mut self) {
         self.hashes.clear();
     }
 
-    /// The first positions after an entry, as many as one answer holds.
+    /// Returns the oldest hashes after `index`, up to the limit for one response.
     pub(crate) fn after(&self, index: u64) -> Vec<(u64, StateHash)> {
         let from = index.saturating_add(1);
         self.hashes.range(from..).take(HASHES_PER_RESPONSE_MAX).map(|(index, hash)| (*index, *hash)).collect()
     }
 
-    /// The oldest position that is known.
     pub(crate) fn first_index(&self) -> Option<u64> {
         self.hashes.keys().next().copied()
     }
 
-    /// All known positions.
     pub(crate) fn all(&self) -> BTreeMap<u64, StateHash> {
         self.hashes.clone()
     }

@@ -1,4 +1,4 @@
-//! openraft's own conformance suite on the log store and the applier.
+//! Runs openraft's conformance suite against the log store and the applier.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl StoreBuilder<TypeConfig, LogStore, Applier, (TempDir, DataDir)> for SuiteSt
     }
 }
 
-/// Takes longer than 5 s: some hundred stores are made, and synced.
+/// Takes longer than 5 s: it creates and syncs several hundred stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_store_and_applier_pass_openraft_conformance_suite() {
     Suite::test_all(SuiteStoreBuilder).await.unwrap();

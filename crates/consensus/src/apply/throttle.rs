@@ -1,34 +1,33 @@
-//! Keeps the applier from running away from the checkpoint.
+//! Throttles the applier so that it does not outpace checkpointing.
 //!
-//! What changes while a checkpoint is written goes into the next one. If rows change faster than they are written, each
-//! checkpoint is larger than the one before. All its rows are encoded at once, under the lock of the tables. With a
-//! million leases due at once, that took so long that followers missed the heartbeats of their leader.
+//! Rows that change while a checkpoint is being written go into the next one. If rows change faster than they are
+//! written, each checkpoint is larger than the last. All of its rows are encoded in one step while the state is locked.
+//! With a million leases expiring together, that takes long enough for followers to miss heartbeats.
 //!
-//! So beyond a number of changed rows, every entry waits for as long as the checkpoint will take for the rows that the
-//! entry added. Rows that change again, or come and go, add nothing.
+//! Above a threshold of changed rows, each entry is therefore delayed by the time needed to checkpoint the rows that it
+//! added. Rows that change again, or are inserted and then deleted, do not count.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Up to this many changed rows, no entry waits. Half a second of checkpoints writes as many.
+/// Entries are not delayed up to this many changed rows, which take about half a second to checkpoint.
 pub(super) const UNTHROTTLED_ROWS_MAX: usize = 40_000;
-/// A checkpoint with fewer rows does not tell how long a row takes.
+/// Smaller checkpoints do not give a reliable estimate of the time per row.
 const SAMPLE_ROWS_MIN: usize = 1_000;
-/// The longest time that a row counts with, so that a disk that hangs does not stop the applier for hours.
+/// Cap on the estimated time per row, so that a stalled disk does not stop the applier for hours.
 const ROW_DURATION_MAX: Duration = Duration::from_micros(100);
-/// Shorter waits are added up, because a timer is no finer than this.
+/// Shorter delays are accumulated, because they are below the timer resolution.
 const WAIT_MIN: Duration = Duration::from_millis(2);
-/// The longest wait of one entry.
+/// Maximum delay per entry.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// How long the checkpoint takes for a row, as measured with the last one of some size.
+/// The time to checkpoint one row, measured on the last sufficiently large checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointRate {
     nanos_per_row: AtomicU64,
 }
 
 impl CheckpointRate {
-    /// Notes how long a checkpoint took for its rows.
     pub(crate) fn record(&self, rows: usize, elapsed: Duration) {
         if rows >= SAMPLE_ROWS_MIN {
             let per_row = (elapsed / u32::try_from(rows).unwrap_or(u32::MAX)).min(ROW_DURATION_MAX);
@@ -41,7 +40,7 @@ impl CheckpointRate {
     }
 }
 
-/// How far the applier is ahead of the checkpoint.
+/// Computes how long to delay the applier after each entry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ApplyThrottle {
     changed_rows: usize,
@@ -49,8 +48,8 @@ pub(crate) struct ApplyThrottle {
 }
 
 impl ApplyThrottle {
-    /// Notes that an entry was applied, and how many rows have changed since the last checkpoint. Returns how long the
-    /// applier has to wait, if at all.
+    /// Records the number of rows changed since the last checkpoint, after an entry has been applied. Returns how long
+    /// the applier must sleep, if at all.
     pub(crate) fn record_applied(&mut self, changed_rows: usize, rate: &CheckpointRate) -> Option<Duration> {
         let added = changed_rows.saturating_sub(self.changed_rows);
         self.changed_rows = changed_rows;
@@ -78,7 +77,7 @@ mod tests {
         let mut throttle = ApplyThrottle::default();
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX, &rate_with(ROW_DURATION_MAX)), None);
         assert_eq!(throttle.record_applied(10 * UNTHROTTLED_ROWS_MAX, &CheckpointRate::default()), None);
-        // Too few rows to tell.
+        // The sample is too small to be used.
         let rate = CheckpointRate::default();
         rate.record(SAMPLE_ROWS_MIN - 1, Duration::from_secs(1));
         assert_eq!(throttle.record_applied(20 * UNTHROTTLED_ROWS_MAX, &rate), None);
@@ -89,9 +88,9 @@ mod tests {
         let (mut throttle, rate) = (ApplyThrottle::default(), rate_with(Duration::from_micros(10)));
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX, &rate), None);
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 1_000, &rate), Some(Duration::from_millis(10)));
-        // The same rows again.
+        // Changing the same rows again adds no delay.
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 1_000, &rate), None);
-        // A checkpoint began: what it took is changed no more.
+        // A checkpoint has collected the changed rows, which resets the count.
         assert_eq!(throttle.record_applied(100, &rate), None);
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 100, &rate), Some(WAIT_MAX));
     }

@@ -1,7 +1,7 @@
-//! How long log time went on after the last entry, for the node that leads next (RULES.md, M44).
+//! Tracks the log time that has passed since the last entry, for use by the next leader (RULES.md, M44).
 //!
-//! A leader writes the time into the log only now and then, but its followers hear from it all the time. Without this,
-//! each change of leader would give all holders the time since the last entry once more.
+//! A leader writes the time to the log only occasionally, but contacts its followers continuously. Without this, every
+//! leader change would extend all leases by the time since the last entry.
 
 use std::time::Duration;
 
@@ -9,25 +9,25 @@ use parking_lot::Mutex;
 
 use super::leader_clock::QUORUM_SILENCE_MAX;
 
-/// The time that a leader counted since the entry that this node applied last. It is never more than has passed since
-/// then, so no lease ends early by it. An outage adds [`SILENCE_MAX`] at most, as it does to the clock of a leader.
+/// The log time that has passed since this node last applied an entry. It never exceeds the elapsed real time, so it
+/// cannot expire a lease early. As with the leader's clock, an outage adds at most [`QUORUM_SILENCE_MAX`].
 #[derive(Debug, Default)]
 pub(crate) struct UnwrittenTime(Mutex<UnwrittenTimeState>);
 
 #[derive(Debug, Default)]
 struct UnwrittenTimeState {
     elapsed: Duration,
-    /// Up to this real time.
+    /// The real time up to which `elapsed` has been counted.
     counted_until: Duration,
 }
 
 impl UnwrittenTime {
-    /// Notes that an entry has just been applied. What it granted lasts from its own time on.
+    /// Restarts the count after an entry has been applied, because its leases start at that entry's time.
     pub(crate) fn reset(&self, real_time: Duration) {
         *self.0.lock() = UnwrittenTimeState { elapsed: Duration::ZERO, counted_until: real_time };
     }
 
-    /// Notes that there was a leader with a quorum at this real time.
+    /// Records that a leader with a quorum existed at `real_time`.
     pub(crate) fn record_leader_contact(&self, real_time: Duration) {
         let mut unwritten = self.0.lock();
         let silence = real_time.saturating_sub(unwritten.counted_until);

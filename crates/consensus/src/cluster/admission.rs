@@ -1,10 +1,11 @@
-//! How the leader takes a node in (RULES.md, M69).
+//! The leader's side of a join (RULES.md, M69).
 //!
-//! The node drives this: it repeats its call until it is a voter. Each step looks at the membership anew, so nothing is
-//! lost if the node, the leader or the call ends in between.
+//! The joining node drives the process by repeating its request until it is a voter. Each step rereads the membership,
+//! so the join survives a failure of the node, the leader or the request between steps.
 //!
-//! 1. The new folder becomes a learner. It is sent the log, and counts for nothing.
-//! 2. Once it is close to the end of the log, one change makes it a voter and removes the old folder of its node.
+//! 1. The new data directory is added as a learner. It receives the log but does not count toward a quorum.
+//! 2. Once it has nearly caught up, a single membership change promotes it and removes the old member with the same
+//!    node number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,20 +22,21 @@ use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
 use crate::types::{Member, Membership, RaftId, matches_incarnation, node_number};
 
-/// A learner that lacks no more entries than this becomes a voter.
+/// A learner is promoted to voter once it lags by at most this many entries.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 100;
-/// A folder that was heard of within this time may only have moved. It finds its leader sooner than that.
+/// How long the old member must be unreachable before a new one at the same address replaces it. A member that has only
+/// changed its address contacts the leader within this time.
 const ADDRESS_CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two steps. The node hears of its progress as often.
+/// The interval between admission steps, and therefore between progress updates to the joining node.
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node that wants to join.
+/// A node that has requested to join.
 #[derive(Debug, Clone)]
 pub(crate) struct JoinCandidate {
     pub(crate) id: RaftId,
     pub(crate) member: Member,
     pub(crate) cluster: String,
-    /// The cluster may not know its node yet.
+    /// Whether the node was started with `--join`, which allows a node number that the cluster does not have yet.
     pub(crate) is_new_node: bool,
 }
 
@@ -50,7 +52,7 @@ impl From<pb::JoinRequest> for JoinCandidate {
     }
 }
 
-/// Takes nodes in while this node leads.
+/// Admits joining nodes while this node is the leader.
 #[derive(Clone)]
 pub(crate) struct Admission {
     pub(crate) changes: Arc<MembershipChanger>,
@@ -59,19 +61,19 @@ pub(crate) struct Admission {
     pub(crate) transport: Arc<Transport>,
 }
 
-/// What became of the old folder of a node, as far as the leader can tell.
+/// The leader's view of the member that a candidate would replace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OldMemberState {
-    /// It still answers.
+    /// The old member still responds.
     Reachable,
-    /// The new folder answers where the old one did last, and the old one has said nothing for this long.
+    /// The candidate responds at the old member's last address, and the old member has been unreachable for this long.
     AddressReused(Duration),
-    /// It has said nothing for this long.
+    /// The old member has been unreachable for this long.
     Unreachable(Duration),
 }
 
 impl OldMemberState {
-    /// Refuses to replace a folder that may come back by itself. The text says what to do.
+    /// Returns an error with advice for the operator if the old member may still come back.
     fn check_replaceable(self, node_number: u64, address: &str) -> Result<(), String> {
         match self {
             Self::AddressReused(unreachable_for) if unreachable_for >= ADDRESS_CHANGE_TIMEOUT => Ok(()),
@@ -97,7 +99,8 @@ impl OldMemberState {
 }
 
 impl Admission {
-    /// Takes a node in, and tells it how far that is. Ends with its place among the voters, or with what hinders it.
+    /// Admits a node and streams its progress. The stream ends once the node is a voter, or with the reason why it
+    /// cannot be admitted.
     pub(crate) fn admit(self, candidate: JoinCandidate) -> impl Stream<Item = pb::JoinProgress> + Send {
         async_stream::stream! {
             loop {
@@ -133,7 +136,7 @@ impl Admission {
             pb::JoinProgress { state: State::CatchingUp.into(), why: String::new(), matched, last }
         };
         if is_joint(membership) {
-            // Another change would end this one in the wrong way.
+            // Wait for the joint configuration to be completed. Another change would resolve it incorrectly.
             return catching_up();
         }
         if membership.voter_ids().any(|voter| voter == id) {
@@ -162,7 +165,7 @@ impl Admission {
                 if !has_caught_up(matched, last) {
                     return catching_up();
                 }
-                // The old folder may have come back meanwhile.
+                // The old member may have come back while the candidate was catching up.
                 if let Err(reason) = self.check_candidate(candidate, membership).await {
                     return progress(State::Refused, reason);
                 }
@@ -186,7 +189,7 @@ impl Admission {
         catching_up()
     }
 
-    /// Refuses a candidate that cannot be reached, or whose node may still run on another folder.
+    /// Rejects a candidate that is unreachable, or whose node may still be running on another data directory.
     async fn check_candidate(&self, candidate: &JoinCandidate, membership: &Membership) -> Result<(), String> {
         let (slot, address) = (node_number(candidate.id), &candidate.member.peer_address);
         if !self.transport.is_member_at(address, candidate.id, &candidate.member).await {
@@ -221,8 +224,8 @@ impl Admission {
 }
 
 impl Admission {
-    /// Refuses a new node while a voter lists only itself in its settings. If that voter lost its folder, it would
-    /// found a second cluster.
+    /// Rejects a new node while any voter lists only itself in `--peers`. That voter would bootstrap a second cluster
+    /// if it lost its data directory.
     async fn check_can_add_node(&self, slot: u64, address: &str, membership: &Membership) -> Result<(), String> {
         let nodes: BTreeSet<u64> = membership.voter_ids().map(node_number).chain([slot]).collect();
         for (id, member) in membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?))) {
@@ -244,12 +247,13 @@ impl Admission {
     }
 }
 
-/// Whether a learner has enough of the log to become a voter. Until then a majority would have to do without it.
+/// Returns whether a learner is close enough to the end of the log to be promoted. A voter that lags cannot help to
+/// form a quorum.
 fn has_caught_up(matched: u64, last: u64) -> bool {
     matched > 0 && matched + PROMOTION_LAG_ENTRIES_MAX >= last
 }
 
-/// Refuses if a voter lists no other node of the cluster.
+/// Returns an error if `listed` contains no cluster node other than `voter`.
 fn check_lists_other_node(voter: u64, listed: &[u64], nodes: &BTreeSet<u64>, new_peer: &str) -> Result<(), String> {
     if listed.iter().any(|node| *node != voter && nodes.contains(node)) {
         return Ok(());
@@ -272,7 +276,7 @@ mod tests {
         assert!(
             error_for(OldMemberState::Unreachable(DEAD_MEMBER_TIMEOUT - Duration::from_secs(1))).contains("10 minutes")
         );
-        // A new leader may not have heard yet that it has moved.
+        // A new leader may not have learned the old member's new address yet.
         assert!(
             error_for(OldMemberState::AddressReused(ADDRESS_CHANGE_TIMEOUT - Duration::from_millis(1)))
                 .contains("was recently running")

@@ -1,8 +1,8 @@
-//! How a new node finds its cluster, or forms one (RULES.md, M58 and M69).
+//! Bootstraps a new cluster, or finds an existing one to join (RULES.md, M58 and M69).
 //!
-//! This runs beside openraft until the node is a member. Only the node with the lowest listed id initialises the group,
-//! and only after all listed peers have said that they are new. If the cluster was formed without this data folder, the
-//! folder takes a Raft id of its own, and the node joins (`joining`).
+//! This task runs alongside openraft until the node is a member. Only the node with the lowest number in `--peers`
+//! initializes the Raft group, and only after all listed peers have reported that they are new. If the cluster was
+//! formed without this data directory, the directory gets a new Raft id and the node joins (see `cluster::join`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,10 +30,10 @@ use crate::types::audit::AUDIT_TARGET;
 use crate::types::{Member, NODE_NUMBER_MAX, StopReason, format_numbers, is_joined_id, node_number};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Rounds between two log lines about what this node waits for.
+/// The number of rounds between log lines that report what this node is waiting for.
 const ROUNDS_PER_LOG: u32 = 50;
-/// How long a node that lists only itself listens for a cluster that knows it, before it founds one of its own. The
-/// leader of such a cluster sends several heartbeats in this time.
+/// How long a node that lists only itself waits before it bootstraps, in case an existing cluster still has it as a
+/// member. That cluster's leader would send several heartbeats within this time.
 const SINGLE_NODE_BOOTSTRAP_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) struct Bootstrap {
@@ -43,47 +43,46 @@ pub(crate) struct Bootstrap {
     pub(crate) options: NodeOptions,
     pub(crate) bootstrap_command: BootstrapCommand,
     pub(crate) published: Arc<PublishedState>,
-    /// When this node started, in monotonic time.
+    /// Monotonic time.
     pub(crate) started_at: Duration,
     pub(crate) membership_state: Arc<Mutex<MembershipState>>,
 }
 
-/// What this node is to its cluster. The texts say what it waits for.
+/// This node's progress toward membership. The strings describe what it is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MembershipState {
-    /// There is no cluster yet, as far as this node knows.
+    /// No cluster has been found yet.
     Bootstrapping(String),
-    /// The cluster is there, and this node is not a voter yet.
+    /// The cluster exists, but this node is not a voter yet.
     Joining(String),
     Member,
 }
 
-/// Why a formation is over.
 pub(crate) enum BootstrapOutcome {
-    /// The node is a member, or it stops.
+    /// The node is a member, or is shutting down.
     Member,
     Rejected(StopReason),
-    /// The data folder has taken another Raft id, and openraft has to start anew under it.
+    /// The data directory has a new Raft id, and openraft must be restarted with it.
     RaftIdChanged,
 }
 
-/// The result of one round of questions to the peers.
+/// The result of one round of queries to the peers.
 pub(super) enum BootstrapStep {
     Formed,
     Wait(String),
-    /// Nothing changes here until an operator acts.
+    /// No progress is possible until an operator intervenes.
     Blocked(String),
-    /// The same for a node whose cluster is formed.
+    /// The cluster exists, and this node has not finished joining it.
     Joining(String),
     Rejected(StopReason),
     RaftIdChanged,
 }
 
-/// What the listed peers answered, by node.
+/// The responses of the listed peers, by node number.
 pub(super) type PeerResponses = BTreeMap<u64, pb::IdentifyResponse>;
 
 impl Bootstrap {
-    /// Returns once this node is a member of a cluster, or must not be one.
+    /// Runs until this node is a member, is rejected, or gets a new Raft id.
     pub(crate) async fn run(self, stop: CancellationToken) -> BootstrapOutcome {
         let mut round = 0_u32;
         loop {
@@ -130,7 +129,8 @@ impl Bootstrap {
         }
     }
 
-    /// Writes the audit line of a data folder that has just become a voter. After a restart it is one at once.
+    /// Writes the audit record if this data directory has just become a voter. A voter that restarts skips the
+    /// `Joining` state, so it writes no second record.
     fn audit_join(&self) {
         let own = self.identity.get();
         if let Some(cluster) = own.cluster
@@ -142,10 +142,10 @@ impl Bootstrap {
         }
     }
 
-    /// What this node is to its cluster. None once openraft has stopped.
+    /// Returns this node's voter status, or `None` if openraft has stopped.
     async fn voter_status(&self, own: Identity) -> Option<VoterStatus> {
         let has_voted = self.identity.has_voted();
-        // A moment after the start, openraft's metrics do not show yet what is in the log.
+        // Read the Raft state directly: right after startup, openraft's metrics do not reflect the log yet.
         let status = self.raft.with_raft_state(move |state| {
             let memberships = &state.membership_state;
             VoterStatus::from_memberships(
@@ -165,7 +165,8 @@ impl Bootstrap {
         };
         if voter_status == VoterStatus::Member {
             if is_joined_id(own.node_id) {
-                // Not before: a change that is not committed may come to nothing, and then it joins once more.
+                // Record this only now: an uncommitted promotion can be discarded, and the node must then be able to
+                // join again.
                 self.identity.record_vote();
                 tracing::info!(node_id = self.options.node_id, "this node has joined as a voter");
             }
@@ -183,7 +184,7 @@ impl Bootstrap {
                             "peers: {address} is listed as node {id}, but node {other} is running there"
                         )));
                     }
-                    // The name of a pod that has moved may lead to another one for a while.
+                    // After a pod has moved, its hostname can briefly resolve to a different pod.
                     self.transport.drop_connections_to(address);
                     unreachable.push(format!("node {id} at {address}: node {other} is running there instead"));
                 }
@@ -197,8 +198,8 @@ impl Bootstrap {
         {
             return step;
         }
-        // A node joins a cluster only after the leader of that cluster has spoken to it. So a peer that has joined one
-        // shows that the cluster is formed, wherever its members are.
+        // A node adopts a cluster id only after that cluster's leader has contacted it. A peer with a cluster id
+        // therefore proves that the cluster exists, wherever its members are.
         let clusters: BTreeSet<&String> =
             responses.values().filter_map(|response| response.cluster_id.as_ref()).collect();
         match clusters.len() {
@@ -215,8 +216,8 @@ impl Bootstrap {
                 })
             }
             0 => self.try_bootstrap(responses, &unreachable).await,
-            // A leader tells it that it is a member, or its peers that it was replaced (`membership::removal`). It must
-            // not join again: the folder that has replaced it may only be off.
+            // Either a leader confirms the membership, or the peers report that this directory was replaced
+            // (`cluster::removal_watch`). It must not rejoin, because its replacement may only be temporarily down.
             1 if voter_status == VoterStatus::Unconfirmed => BootstrapStep::Joining(
                 "waiting for the cluster to confirm that this data directory is a member".to_owned(),
             ),
@@ -225,7 +226,7 @@ impl Bootstrap {
         }
     }
 
-    /// Forms a cluster if that is this node's task, and all peers are new.
+    /// Bootstraps the cluster if this node is responsible for doing so and all peers are new.
     async fn try_bootstrap(&self, responses: PeerResponses, unreachable: &[String]) -> BootstrapStep {
         if !self.options.bootstrap {
             return BootstrapStep::Wait("started without --bootstrap; waiting to be added to a cluster".into());
@@ -249,7 +250,7 @@ impl Bootstrap {
                 ));
             }
             let waited = self.options.clock.monotonic().saturating_sub(self.started_at);
-            // No other machine knows this one by a loopback address.
+            // A cluster on other machines cannot have this node as a member under a loopback address.
             if waited < SINGLE_NODE_BOOTSTRAP_DELAY && !is_loopback(&self.options.peer_address) {
                 return BootstrapStep::Wait(
                     "checking whether an existing cluster has this node as a member".to_owned(),
@@ -269,7 +270,7 @@ impl Bootstrap {
         self.bootstrap_command.counter_start(self.transport.clocks.median_or_own()).map(drop)
     }
 
-    /// Finds out what this node is to a cluster that is formed, and joins it if it has no place there yet.
+    /// Determines this node's status in an existing cluster, and joins the cluster if the node is not a member yet.
     async fn join_existing_cluster(
         &self,
         own: Identity,
@@ -292,7 +293,7 @@ impl Bootstrap {
         if !is_joined_id(own.node_id) && members.iter().any(is_own) {
             return BootstrapStep::Wait("the cluster is formed; waiting for its leader to contact this node".into());
         }
-        // A cluster that was founded anew has one member at first, and says whom it waits for.
+        // A restored cluster starts with a single member, which reports the nodes that it expects to join.
         let is_expected = responses.values().any(|response| response.awaited.contains(&self.options.node_id));
         if let Some(reason) = reason_to_delay_join(&peer_cluster, self.options.peers.len() - 1, responses, unreachable)
             .filter(|_| !is_expected)
@@ -303,7 +304,7 @@ impl Bootstrap {
             return self.join(own, peer_cluster, responses).await;
         }
         if own.cluster.is_some() {
-            // It may have voted, and has no log.
+            // This directory may have voted in the cluster, but it has no log.
             return BootstrapStep::Rejected(StopReason::Identity(format!(
                 "the cluster has replaced this data directory with a newer one for node {}: move this directory aside \
                  so that the node can rejoin",
@@ -327,7 +328,7 @@ impl Bootstrap {
         }
     }
 
-    /// Forms the cluster with the nodes that have answered, and this one.
+    /// Initializes the Raft group with this node and the peers in `responses`.
     pub(super) async fn initialize(&self, responses: PeerResponses) -> BootstrapStep {
         let own = self.identity.get();
         let is_restore = self.options.restore.is_some();
@@ -342,7 +343,7 @@ impl Bootstrap {
             self.options.peers.iter().filter(|(node_number, _)| is_initial_member(node_number))
         {
             let (id, incarnation, client_address, level_max) = match responses.get(node_number) {
-                // A build that does not tell its level supports only the first one.
+                // A build that does not report its format level supports only the first level.
                 Some(peer) => (peer.node_id, peer.incarnation, peer.address.clone(), peer.level_max.max(LEVEL_MIN)),
                 None => (own.node_id, own.incarnation, self.options.client_address.clone(), self.options.level_max),
             };
@@ -372,7 +373,7 @@ impl Bootstrap {
     }
 }
 
-/// Whether an address has a name in it, which may lead elsewhere later.
+/// Returns whether the address uses a hostname, which may later resolve to a different host.
 fn is_hostname(address: &str) -> bool {
     host_of(address).parse::<std::net::IpAddr>().is_err()
 }

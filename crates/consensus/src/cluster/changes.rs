@@ -1,9 +1,9 @@
-//! Changes of the membership. Only the leader makes any, and one after the other.
+//! Membership changes. Only the leader makes them, one at a time.
 //!
-//! openraft exchanges voters in two steps. In between, the configuration is joint: a majority of the old voters and one
-//! of the new ones decide together. openraft leaves the second step to the caller of the first, who may be gone. So
-//! every leader finishes a joint configuration that it finds, and always forwards: to go back could leave two
-//! majorities that know nothing of each other.
+//! openraft changes voters in two steps. Between them the configuration is joint: decisions need a majority of both the
+//! old and the new voters. openraft leaves the second step to the caller of the first, which may have crashed or been
+//! canceled. Every leader therefore completes any joint configuration that it finds. It never reverts one, because that
+//! could produce two disjoint majorities.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use crate::raft::Raft;
 use crate::types::clock::Clock;
 use crate::types::{Member, Membership, RaftId, StoredMembership, Vote, node_number};
 
-/// A member that has said nothing for this long is taken for gone.
+/// A member that has been unreachable for this long is considered dead.
 pub(crate) const DEAD_MEMBER_TIMEOUT: Duration = Duration::from_secs(600);
-/// A change that takes longer has lost its majority. It may still be committed later.
+/// A change that takes longer than this has lost its quorum. It may still be committed later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before a joint configuration is looked at again.
+/// The delay before a joint configuration is checked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How often the leader looks for silent learners.
+/// How often the leader checks for dead learners.
 const LEARNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) type MembershipChange = ChangeMembers<RaftId, Member>;
@@ -35,9 +35,9 @@ pub(crate) struct MembershipChanger {
     raft: Raft,
     clock: Clock,
     leadership: Arc<Leadership>,
-    /// Held while a change is made.
+    /// Serializes membership changes.
     change_lock: tokio::sync::Mutex<()>,
-    /// The vote that this node leads by, and since when, in monotonic time.
+    /// The vote under which this node is the leader, and the monotonic time at which that leadership began.
     leader_since: Mutex<Option<(Vote, Duration)>>,
 }
 
@@ -52,7 +52,7 @@ impl MembershipChanger {
         })
     }
 
-    /// The membership, if this node leads and the membership is committed. It may be joint.
+    /// Returns the latest membership if this node is the leader and that membership is committed. It may be joint.
     pub(crate) fn committed_membership(&self) -> Option<Arc<StoredMembership>> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -60,17 +60,17 @@ impl MembershipChanger {
         (metrics.state == ServerState::Leader && is_committed).then(|| Arc::clone(&metrics.membership_config))
     }
 
-    /// The Raft id of this node.
     pub(crate) fn own_id(&self) -> RaftId {
         *self.raft.node_id()
     }
 
-    /// Lets another node lead, if this one does.
+    /// Transfers leadership to the best follower if this node is the leader.
     pub(crate) async fn transfer_leadership(&self) {
         transfer_leadership(&self.leadership, None, TransferInitiator::Node).await;
     }
 
-    /// Makes a change, unless the membership is no longer `basis`. Look at the membership for what came of it.
+    /// Proposes a change, unless the membership no longer equals `expected_membership`. The caller must reread the
+    /// membership to learn whether it succeeded.
     pub(crate) async fn change_membership(&self, expected_membership: &StoredMembership, change: MembershipChange) {
         let _guard = self.change_lock.lock().await;
         self.propose(expected_membership, change).await;
@@ -86,7 +86,7 @@ impl MembershipChanger {
         }
     }
 
-    /// How long a member has said nothing to this leader. It counts from the beginning of the leadership at most.
+    /// Returns the time since a member last responded, capped at the time since this node became the leader.
     pub(crate) fn time_since_contact(&self, member: RaftId) -> Duration {
         let now = self.clock.monotonic();
         let time_as_leader = self.leader_since.lock().map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since));
@@ -96,7 +96,7 @@ impl MembershipChanger {
         last_ack.map_or(time_as_leader, |at| at.elapsed().min(time_as_leader))
     }
 
-    /// The last entry that a member is known to have, and the last one of this leader.
+    /// Returns the member's match index and the leader's last log index.
     pub(crate) fn progress(&self, member: RaftId) -> (u64, u64) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -104,8 +104,8 @@ impl MembershipChanger {
         (matched.unwrap_or(0), metrics.last_log_index.unwrap_or(0))
     }
 
-    /// Finishes joint configurations and drops silent learners, whenever this node leads. Returns once openraft has
-    /// stopped.
+    /// Completes joint configurations and removes dead learners whenever this node is the leader. Returns once openraft
+    /// has stopped.
     pub(crate) async fn run(&self) {
         let mut changes = self.raft.server_metrics();
         loop {
@@ -141,18 +141,19 @@ impl MembershipChanger {
         }
     }
 
-    /// Takes the second step of an exchange whose caller is gone.
+    /// Completes a membership change whose initiator did not finish it.
     async fn finish_joint_config(&self) {
-        // The caller may only be slow.
+        // The initiator may still be running, so wait for the lock.
         let _guard = self.change_lock.lock().await;
         if let Some(joint) = self.committed_membership().filter(|committed| is_joint(committed.membership())) {
             tracing::info!(membership = %joint.membership(), "completing a membership change");
-            // It adds nobody, and openraft goes on to the new voters.
+            // An empty change makes openraft advance to the new voter set.
             self.propose(&joint, ChangeMembers::AddVoterIds(BTreeSet::new())).await;
         }
     }
 
-    /// A node that never became a voter would otherwise stay for ever. One that comes back joins again.
+    /// Removes unreachable learners, which would otherwise stay in the membership forever. A removed learner that comes
+    /// back joins again.
     async fn remove_dead_learners(&self, committed: &StoredMembership) {
         let dead: BTreeSet<RaftId> = learners(committed.membership())
             .filter(|learner| self.time_since_contact(*learner) >= DEAD_MEMBER_TIMEOUT)
@@ -174,7 +175,7 @@ fn learners(membership: &Membership) -> impl Iterator<Item = RaftId> + '_ {
     membership.nodes().map(|(id, _)| *id).filter(move |id| !voters.contains(id))
 }
 
-/// Makes a voter of a learner, in the place of all other folders of its node.
+/// Builds the change that promotes a learner and removes all other members with the same node number.
 pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> MembershipChange {
     let is_other = |id: &RaftId| *id != learner && node_number(*id) == node_number(learner);
     ChangeMembers::Batch(vec![
@@ -184,7 +185,7 @@ pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> Memb
     ])
 }
 
-/// Removes every folder of a node.
+/// Builds the change that removes all members with this node number.
 pub(crate) fn removal_change(membership: &Membership, slot: u64) -> MembershipChange {
     let belongs_to_node = |id: &RaftId| node_number(*id) == slot;
     ChangeMembers::Batch(vec![
@@ -204,7 +205,7 @@ mod tests {
     use crate::testing::{self, TEST_TIMEOUT};
     use crate::types::joined_id;
 
-    /// Whoever began it is gone.
+    /// Simulates a change whose initiator crashed after the first step.
     #[tokio::test]
     async fn leader_completes_abandoned_joint_config() {
         let dir = TempDir::new().unwrap();
@@ -213,7 +214,7 @@ mod tests {
         let before = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
         let nodes: BTreeMap<RaftId, Member> =
             before.membership().nodes().map(|(id, node)| (*id, node.clone())).collect();
-        // Both halves are the same, so that one node can commit it.
+        // Both voter sets are identical, so that a single node can commit the change.
         let configs = vec![BTreeSet::from([1]), BTreeSet::from([1])];
         let joint = Membership::new(configs, nodes).unwrap();
         let joint_log_id = raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap().log_id;

@@ -1,7 +1,8 @@
-//! How a cluster opens that took the place of a lost one.
+//! Ends the grace period of a restored cluster.
 //!
-//! The quiet time has to be over, and the nodes that the leader's settings list have to be voters. So two nodes that
-//! were both told to found the cluster anew, and cannot see each other, never grant locks side by side.
+//! The grace period ends only when its time has elapsed and all nodes in the leader's `--peers` are voters. The second
+//! condition ensures that two nodes that were both started with a restore, and cannot reach each other, never both
+//! grant locks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::format_numbers;
 
-/// How often it is looked whether the cluster can open, if no entry is applied meanwhile.
+/// How often to check whether the grace period can end, if no entry is applied in the meantime.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Opens the cluster while this node leads.
+/// Ends the grace period when it is due and this node is the leader.
 pub(crate) struct GracePeriodMonitor {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<PublishedState>,
@@ -32,7 +33,7 @@ pub(crate) struct GracePeriodMonitor {
 }
 
 impl GracePeriodMonitor {
-    /// Returns once the cluster is open.
+    /// Returns once the cluster is bootstrapped and not in a grace period.
     pub(crate) async fn run(self) {
         let mut applied = self.published.applied.subscribe();
         loop {
@@ -46,7 +47,7 @@ impl GracePeriodMonitor {
                 Some(0) if self.can_end_grace_period() => self.end_grace_period().await,
                 _ => {}
             }
-            // The sender lives as long as `shared`.
+            // The sender lives as long as `published`.
             let _ = tokio::time::timeout(CHECK_INTERVAL, applied.changed()).await;
         }
     }
@@ -66,7 +67,8 @@ impl GracePeriodMonitor {
         }
     }
 
-    /// Raises the counters from their provisional start (RULES.md, M86). Returns whether that was applied.
+    /// Raises the counters from their provisional starting value (RULES.md, M86). Returns whether the raise was
+    /// applied.
     async fn raise_counters(&self) -> bool {
         probe::read_clocks(&self.raft, &self.published, &self.transport).await;
         self.transport.clocks.wait_for_readings().await;
@@ -75,7 +77,7 @@ impl GracePeriodMonitor {
         self.published.state.read().are_counters_at_least(to)
     }
 
-    /// Returns once the command was applied or has failed. The state shows which.
+    /// Proposes an operation and waits until it is applied or fails. The caller must check the state for the result.
     async fn propose(&self, operation: Operation) {
         let command = codec::encode_command(&Command { principal: None, not_after: None, operation });
         let (reply, outcome) = oneshot::channel();
@@ -84,13 +86,13 @@ impl GracePeriodMonitor {
     }
 }
 
-/// The nodes in this node's settings that are no voters yet.
+/// Returns the nodes in this node's `--peers` that are not voters yet.
 pub(crate) fn missing_voters(raft: &Raft, book: &AddressBook) -> Vec<u64> {
     let voters = membership::voter_node_numbers(raft);
     book.configured().into_iter().filter(|node| !voters.contains(node)).collect()
 }
 
-/// When the cluster opens, for people.
+/// Describes when the cluster will start granting locks, for use in messages.
 pub(crate) fn describe_remaining(left_ms: u64, missing: &[u64]) -> String {
     let nodes = format_numbers(missing);
     match (left_ms, missing) {

@@ -1,4 +1,5 @@
-//! How a node with a new data folder joins a cluster that is formed. The leader's side is `membership::admission`.
+//! The joining node's side of a join: a node with a new data directory enters an existing cluster. The leader's side is
+//! `cluster::admission`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +14,13 @@ use crate::storage::remedy::CHECK_OTHER_NODES;
 use crate::transport::ConnectionPurpose;
 use crate::types::{Member, StopReason};
 
-/// The longest silence of a leader that takes this node in.
+/// How long to wait for each progress update from the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Answers between two log lines about the progress.
+/// The number of progress updates per log line.
 const RESPONSES_PER_LOG: u32 = 50;
 
 impl Bootstrap {
-    /// Asks the leader to take this node in, and follows its progress.
+    /// Sends a join request to the leader and follows the progress updates.
     pub(super) async fn join(
         &self,
         own: Identity,
@@ -75,15 +76,15 @@ impl Bootstrap {
                 }
             }
         }
-        // The log of this node tells it when it is a voter, and the next step looks there.
+        // The next bootstrap round determines from the local log whether this node has become a voter.
         BootstrapStep::Joining("joining the cluster".to_owned())
     }
 }
 
-/// Why a node does not join yet the cluster that some of its listed peers belong to.
+/// Returns a reason not to join yet if the cluster does not include a majority of the listed peers.
 ///
-/// While others are silent, they may be the majority of another cluster. If all answer, and this cluster has a leader,
-/// the others are new: the cluster grows, and one member is enough to join it.
+/// Unreachable peers could be the majority of a different cluster. If all peers respond and the cluster has a leader,
+/// the remaining peers are new. The cluster is then being expanded, and one existing member is enough to join it.
 pub(super) fn reason_to_delay_join(
     cluster: &str,
     peers: usize,
@@ -104,16 +105,16 @@ pub(super) fn reason_to_delay_join(
     }
 }
 
-/// How much of the log a node has.
+/// Returns `applied` as a percentage of `last`, capped at 100.
 pub(crate) fn percent(applied: u64, last: u64) -> u32 {
     let percent = applied.saturating_mul(100).checked_div(last).unwrap_or(0);
     u32::try_from(percent.min(100)).unwrap_or(100)
 }
 
-/// The leader, by what a peer says of itself or knows of another.
+/// Returns the leader according to the peers' responses.
 fn find_leader(responses: &BTreeMap<u64, pb::IdentifyResponse>) -> Option<(u64, Member)> {
     responses.values().find_map(|response| {
-        // An older build tells only whether it leads itself.
+        // An older build reports only whether it is the leader itself.
         let id = response.leader.or((response.role() == pb::Role::Leader).then_some(response.node_id))?;
         let entry = response.members.iter().find(|member| member.node_id == id)?;
         let member =

@@ -1,8 +1,8 @@
-//! Changes of the membership: bootstrap, join, removal and restore.
+//! Membership changes: bootstrap, join, removal and restore.
 //!
-//! Every data directory is a separate Raft node, and its Raft ID is never reused. A directory that was wiped has lost the
-//! entries that it acknowledged, so it must not vote as the old member. It takes a new Raft ID, joins as a learner, and
-//! votes once the leader has promoted it ([`admission`]). Operators refer to a node by its node number, whichever
+//! Every data directory is a separate Raft node, and its Raft id is never reused. A directory that was wiped has lost
+//! the entries that it acknowledged, so it must not vote as the old member. It gets a new Raft id, joins as a learner,
+//! and votes once the leader has promoted it ([`admission`]). Operators refer to a node by its node number, whichever
 //! directory it runs on.
 
 pub(crate) mod admission;

@@ -1,7 +1,8 @@
-//! How a node notices that its data folder was replaced, or removed from the cluster.
+//! Detects that this node's data directory was replaced or removed from the cluster.
 //!
-//! Nobody tells it, because the leader no longer speaks to it. So while it hears of no leader, it asks the members that
-//! it knows. It never concludes this from its own log: a node that catches up passes through old memberships.
+//! The leader stops contacting a removed member, so the member gets no notification. Instead, a node without a leader
+//! polls the members in its own membership. It never infers removal from its own log, because a node that is catching
+//! up replays old memberships.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,10 +23,10 @@ use crate::transport::Transport;
 use crate::types::clock::Clock;
 use crate::types::{RaftId, node_number};
 
-/// How often a node without a leader asks. An election is shorter.
+/// The polling interval while there is no leader. It is longer than an election takes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Asks the members while no leader is known.
+/// Polls the members while this node has no leader.
 pub(crate) struct RemovalWatcher {
     pub(crate) raft: Raft,
     pub(crate) leadership: Arc<Leadership>,
@@ -34,18 +35,17 @@ pub(crate) struct RemovalWatcher {
     pub(crate) clock: Clock,
 }
 
-/// What one node says of the last membership that it knows to be committed.
+/// One node's report of its latest committed membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct MembershipReport {
     reporter: RaftId,
-    /// Log index of the membership.
     log_index: u64,
-    /// Its voters, and the node that asks, if that is a member without a vote.
+    /// The voters, plus the polling node if it is a learner in that membership.
     voters: BTreeSet<RaftId>,
 }
 
-/// The voters that have taken the place of `own`. None unless a majority of them says so. `known` is the log index of
-/// the last membership that this node has.
+/// Returns the current voters if a majority of them report that `own` is no longer a member. `known_index` is the log
+/// index of this node's latest membership; only newer memberships count.
 fn replacement_voters(own: RaftId, known_index: u64, reports: &[MembershipReport]) -> Option<&BTreeSet<RaftId>> {
     let newest =
         reports.iter().max_by_key(|report| report.log_index).filter(|report| report.log_index > known_index)?;
@@ -57,7 +57,7 @@ fn replacement_voters(own: RaftId, known_index: u64, reports: &[MembershipReport
 }
 
 impl RemovalWatcher {
-    /// Returns the reason, once this node must not take part any more. Returns None when the node stops.
+    /// Returns the reason once this node has been removed or replaced, or `None` on shutdown.
     pub(crate) async fn run(self, stop: CancellationToken) -> Option<String> {
         loop {
             stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await?;
@@ -74,27 +74,28 @@ impl RemovalWatcher {
         let (known_index, mut addresses) = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
-            // After a start, openraft does not know yet how much of the log is committed. The last membership in the
-            // log will do: a folder that is no longer a voter never becomes one again under the same id.
+            // Right after startup, openraft does not have the commit index yet. The latest membership in the log is
+            // sufficient, because a removed voter never becomes a voter again under the same Raft id.
             let last = &metrics.membership_config;
             let at = last.log_id().as_ref()?.index;
             let committed = metrics.committed_membership_config.membership();
             if VoterStatus::from_memberships(own, self.identity.has_voted(), committed, last.membership())
                 == VoterStatus::NeverVoted
             {
-                // It is still joining, and asks again by itself.
+                // The node is still joining, and the join retries by itself.
                 return None;
             }
             let is_voter = last.membership().voter_ids().any(|voter| voter == own.node_id);
             let members = last.membership().nodes().filter(|(id, _)| **id != own.node_id);
             let book = &self.transport.address_book;
             let addresses: BTreeSet<String> = members.map(|(id, member)| book.address(*id, member)).collect();
-            // The leader may have sent the very membership that lacks this folder. Then this one counts, too.
+            // The leader may have replicated the very membership that removes this node. In that case, reports of that
+            // membership count too.
             (if is_voter { at } else { at.saturating_sub(1) }, addresses)
         };
         let mut responses: BTreeMap<RaftId, pb::IdentifyResponse> = BTreeMap::new();
         let mut queried = BTreeSet::new();
-        // Those members may name others that this node has never heard of.
+        // The responses may list members that are not in this node's membership. Query those too.
         while !addresses.is_empty() {
             let received = join_all(addresses.iter().map(|address| self.transport.identify(address))).await;
             let received: Vec<pb::IdentifyResponse> = received.into_iter().flatten().collect();
@@ -110,7 +111,8 @@ impl RemovalWatcher {
             addresses = member_addresses.filter(|address| !queried.contains(*address)).cloned().collect();
         }
         let report = |response: &pb::IdentifyResponse| {
-            // A change that was to give it a vote may have come to nothing. Then it joins once more.
+            // The node's promotion may have been discarded. If it is still a learner, it joins again instead of
+            // stopping.
             let own = response.members.iter().map(|member| member.node_id).filter(|member| *member == own.node_id);
             let voters = response.voters.iter().copied().chain(own).collect();
             Some(MembershipReport { reporter: response.node_id, log_index: response.membership_at?, voters })
@@ -125,7 +127,7 @@ impl RemovalWatcher {
     }
 }
 
-/// Why a node stops for good. `date` is the day on which its successor joined.
+/// Builds the message for a node that stops permanently. `date` is the day on which its replacement joined.
 fn removal_message(node_number: u64, has_successor: bool, date: Option<String>) -> String {
     if has_successor {
         let date_suffix = date.map(|date| format!(" on {date}")).unwrap_or_default();

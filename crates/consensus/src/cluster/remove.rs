@@ -1,4 +1,4 @@
-//! How the leader removes a node because a person says so.
+//! The leader's side of removing a node at an operator's request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,26 +9,25 @@ use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
 use crate::transport::Transport;
 use crate::types::{RaftId, format_numbers, node_number};
 
-/// Removes nodes while this node leads.
+/// Removes nodes while this node is the leader.
 #[derive(Clone)]
 pub(crate) struct NodeRemover {
     pub(crate) changes: Arc<MembershipChanger>,
     pub(crate) transport: Arc<Transport>,
 }
 
-/// What came of a removal. The texts are for people.
+/// The result of a removal request. The strings are messages for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RemoveOutcome {
     Removed,
-    /// This node does not lead, or cannot change the membership yet. Ask again.
+    /// This node is not the leader, or cannot change the membership yet. The caller should retry.
     NotLeader,
-    /// The cluster has no such node.
     UnknownNode(String),
     Rejected(String),
 }
 
 impl NodeRemover {
-    /// Removes a node, and all that is left of its earlier folders.
+    /// Removes a node, including any members left over from its earlier data directories.
     pub(crate) async fn remove(&self, slot: u64) -> RemoveOutcome {
         let Some(committed) = self.changes.committed_membership().filter(|committed| !is_joint(committed.membership()))
         else {
@@ -63,7 +62,7 @@ impl NodeRemover {
             ));
         }
         if belongs_to_node(&self.changes.own_id()) {
-            // Another leader removes this node.
+            // The leader does not remove itself. The caller retries with the new leader.
             self.changes.transfer_leadership().await;
             return RemoveOutcome::NotLeader;
         }
@@ -77,8 +76,8 @@ impl NodeRemover {
     }
 }
 
-/// Refuses if the voters that are up would not be a majority of those that are left. They must be one of the present
-/// voters, too: the removal is their decision.
+/// Returns an error unless the reachable voters are a majority of the remaining voters. They must also be a majority of
+/// the current voters, which have to commit the change.
 fn check_quorum_after_removal(slot: u64, voters: &[(RaftId, bool)]) -> Result<(), String> {
     let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| node_number(*id) != slot).collect();
     let has_majority = |voters: &[(RaftId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
@@ -110,7 +109,7 @@ mod tests {
         assert!(error_for(1, &[true]).contains("the only node"));
     }
 
-    /// The change would be begun, and hang until the lost node comes back and is removed.
+    /// Otherwise the change would start, hang until the lost node came back, and then remove that node.
     #[test]
     fn removal_without_current_quorum_is_rejected() {
         let error = check_quorum_after_removal(2, &[(1, true), (2, false)]).unwrap_err();

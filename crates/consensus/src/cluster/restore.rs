@@ -1,7 +1,7 @@
-//! How one node founds a cluster in the place of a lost one (RULES.md, M84). The others join it.
+//! Restores a lost cluster on a single node, which the other nodes then join (RULES.md, M84).
 //!
-//! It asks first who else is there. So a lost cluster that is not lost stays, and of several nodes that were told to
-//! found the cluster anew, one does it.
+//! The node queries its peers first. This prevents it from replacing a cluster that is still running, and ensures that
+//! only one node restores if several were started with a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
 use crate::types::{StartError, node_number};
 
-/// A running node that a restore waits for an operator to stop.
+/// A running node that an operator must stop before the restore can proceed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RestoreBlocker {
     #[error(
@@ -34,8 +34,8 @@ pub(super) enum RestoreBlocker {
     OtherCluster { node: u64, cluster: String },
 }
 
-/// Refuses to restore into the data of another cluster. The folder that was restored into is no such one: a service
-/// starts its node with the same command line each time.
+/// Rejects a restore into a data directory that belongs to another cluster. A directory that was already restored from
+/// this backup is accepted, because a service manager restarts the node with the same command line.
 pub(crate) fn check_data_dir(
     restore: &RestoreOptions,
     data_dir: &Path,
@@ -48,14 +48,15 @@ pub(crate) fn check_data_dir(
     check_lineage(backup, data_dir, own, replaced)
 }
 
-/// The same for a directory of cluster `own`, which has `replaced` those clusters. None: it has no state yet.
+/// Like `check_data_dir`, for a directory of cluster `own`. `replaced` lists the clusters that `own` has replaced, and
+/// is `None` if the directory has no state yet.
 pub(super) fn check_lineage(
     backup: &Backup,
     data_dir: &Path,
     own: ClusterId,
     replaced: Option<Vec<String>>,
 ) -> Result<(), StartError> {
-    // A crash may have come before the tables were written.
+    // The node may have crashed during a restore, before it wrote any state.
     if replaced.map_or(own != backup.cluster, |replaced| replaced.contains(&backup.cluster.to_string())) {
         return Ok(());
     }
@@ -66,13 +67,14 @@ pub(super) fn check_lineage(
     )))
 }
 
-/// Takes out those that belong to a lost cluster whose place another one took. They are told so, and stop.
+/// Removes the responses of nodes whose cluster has been replaced. Those nodes are notified separately and stop.
 fn remove_replaced_cluster_nodes(responses: &mut PeerResponses) {
     let lost: BTreeSet<String> = responses.values().flat_map(|response| response.replaced.iter().cloned()).collect();
     responses.retain(|_, response| response.cluster_id.as_ref().is_none_or(|cluster| !lost.contains(cluster)));
 }
 
-/// Leaves the peers that are new or belong to a current cluster. Returns those that are about to restore one.
+/// Removes and returns the peers that are about to restore a cluster. Afterward, `responses` contains only peers that
+/// are new or belong to a current cluster.
 pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<u64> {
     remove_replaced_cluster_nodes(responses);
     let is_restoring = |response: &pb::IdentifyResponse| response.founds_anew && response.members.is_empty();
@@ -82,7 +84,7 @@ pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<u6
     restoring_nodes
 }
 
-/// The cluster that the peers have already restored, if any.
+/// Returns the id of the cluster that the peers have already restored, if any.
 pub(super) fn find_restored_cluster<'a>(
     backup: Option<&Backup>,
     peers: &BTreeMap<u64, String>,
@@ -100,7 +102,7 @@ pub(super) fn find_restored_cluster<'a>(
     Err(RestoreBlocker::OtherCluster { node, cluster: cluster.to_owned() })
 }
 
-/// Looks for a running member of the backed-up cluster at those of its addresses that are not in `peers`.
+/// Searches for a running member of the backed-up cluster at the backup's addresses that are not in `peers`.
 pub(super) async fn find_running_old_member(
     backup: &Backup,
     peers: &BTreeMap<u64, String>,
@@ -116,7 +118,8 @@ pub(super) async fn find_running_old_member(
 }
 
 impl Bootstrap {
-    /// Founds the cluster alone, unless somebody else has done it. None: this node joins like any other.
+    /// Restores the cluster with this node as its only member. Returns `None` if another node has already restored it,
+    /// in which case this node joins normally.
     pub(super) async fn try_restore(
         &self,
         restore: &RestoreOptions,

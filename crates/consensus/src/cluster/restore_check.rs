@@ -1,4 +1,4 @@
-//! `serve --restore FILE --check`: applies the rules of `founding_anew` without restoring anything.
+//! `serve --restore FILE --check`: runs the checks in `cluster::restore` without restoring anything.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ use crate::transport::address_book::AddressBook;
 use crate::types::timing::Timing;
 use crate::types::{StartError, node_number};
 
-/// Returns the error with which a start would reject the backup in `options`, or else warnings about why it would
-/// wait. Queries the peers and the members in the backup, and creates no data directory.
+/// Returns the error with which startup would reject the backup in `options`, or otherwise warnings about why startup
+/// would wait. Queries the peers and the members in the backup. Does not create the data directory.
 pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartError> {
     let Some(backup) = options.restore.as_ref().and_then(|restore| restore.backup.as_ref()) else {
         return Ok(Vec::new());
@@ -37,11 +37,12 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
         timing,
         options.clock.clone(),
     );
-    // With this mark, a start begins by setting the data aside.
+    // If this marker is present, startup sets the existing data aside first.
     if options.data_dir.is_dir() && stop_marker::read(&options.data_dir, StopMarker::LogConflict)?.is_none() {
         stop_marker::check(&options.data_dir)?;
         if let Some(own) = IdentityFile::read(&options.data_dir, options.node_id)?.and_then(|own| own.cluster) {
-            // The lost cluster's own directory is rejected whatever it contains, so it is not opened.
+            // A directory of the backed-up cluster is rejected regardless of its contents, so there is no need to open
+            // it.
             let replaced =
                 if own == backup.cluster { None } else { clusters_replaced_by(own, options, &transport).await? };
             let is_restored = replaced.is_some();
@@ -55,8 +56,8 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
     Ok(reasons.into_iter().map(|reason| format!("restore: a start would wait: {reason}")).collect())
 }
 
-/// The clusters that the data directory's cluster has replaced. None if the directory has no state yet. If its
-/// node is running, that node reports them.
+/// Returns the clusters that the data directory's cluster has replaced, or `None` if the directory has no state yet. If
+/// a running node has locked the directory, queries that node instead.
 async fn clusters_replaced_by(
     own: ClusterId,
     options: &NodeOptions,
@@ -83,7 +84,7 @@ async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Tra
     });
     let mut responses: PeerResponses = join_all(requests).await.into_iter().flatten().collect();
     let clocks = &transport.clocks;
-    // A first reading that is ahead invalidates the others.
+    // Record each clock twice, because a first reading that is ahead invalidates the others.
     for (node, response) in responses.iter().chain(&responses) {
         clocks.record(*node, response.unix_ms);
     }
@@ -94,7 +95,8 @@ async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Tra
         Err(blocker) => Some(blocker),
     };
     let blocker = blocker.map(|blocker| match blocker {
-        // Operators verify the daily backup of a healthy cluster this way, and must not be told to stop a node.
+        // Operators use this check to verify the daily backup of a healthy cluster, so the message must not advise
+        // stopping a node.
         RestoreBlocker::StillRunning { node, address } => format!(
             "the cluster that was backed up is still running (node {node} at {address}). This is expected if you are \
              only verifying the backup"

@@ -1,25 +1,24 @@
-//! What a data folder is to its cluster, as far as it knows itself.
+//! Determines from local state whether a data directory is, or ever was, a voter.
 
 use crate::storage::identity::Identity;
 use crate::types::{Membership, is_joined_id};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoterStatus {
-    /// It takes part.
+    /// The directory is an active member.
     Member,
-    /// It joined, and its vote counts or has counted. Whether it still does, others have to say.
+    /// The directory joined and is or was a voter. Only the other nodes can confirm whether it still is.
     ///
-    /// Such a folder must not join again. It may have been replaced, by a folder that is only off at the moment.
+    /// It must not rejoin, because it may have been replaced by a directory that is only temporarily down.
     Unconfirmed,
-    /// It never had a vote.
     NeverVoted,
 }
 
 impl VoterStatus {
-    /// The place of a folder whose log has these memberships.
+    /// Derives the status from the committed and the latest membership in the log.
     ///
-    /// The log alone does not tell whether the folder has had a vote: its leader may have sent it the very membership
-    /// that lacks it.
+    /// `has_voted` is needed because the log alone does not show whether the directory was ever a voter: the leader may
+    /// have replicated the very membership that removes it.
     pub(crate) fn from_memberships(
         identity: Identity,
         has_voted: bool,
@@ -30,8 +29,8 @@ impl VoterStatus {
         if !is_joined_id(id) {
             return if latest.nodes().next().is_some() { Self::Member } else { Self::NeverVoted };
         }
-        // A folder that joined passes through old memberships first. While the folder before it still counts, the loss
-        // of another node would leave no majority.
+        // A joining directory replays old memberships first. It counts as a member only once it is in every voter set:
+        // while its predecessor is still a voter, losing another node would leave no quorum.
         let configs = committed.get_joint_config();
         if !configs.is_empty() && configs.iter().all(|voters| voters.contains(&id)) {
             Self::Member
@@ -61,7 +60,7 @@ mod tests {
         Membership::new(configs, nodes).unwrap()
     }
 
-    /// It was killed just after it had become a voter, and another folder took its place before it came back.
+    /// The node was killed just after its promotion, and another directory replaced it before it restarted.
     #[test]
     fn joined_node_is_unconfirmed_until_promotion_commits() {
         let own = joined_id(3, 1 << 40);
@@ -81,7 +80,7 @@ mod tests {
                 VoterStatus::Member
             ]
         );
-        // It was sent the membership that lacks it.
+        // The node has received the membership that removes it.
         assert_eq!(VoterStatus::from_memberships(identity(own), true, &before, &before), VoterStatus::Unconfirmed);
     }
 

@@ -1,14 +1,14 @@
-//! Notices when the tables of this node differ from those of its cluster, and stops the node (RULES.md, M64).
+//! Detects that this node's state has diverged from the rest of the cluster, and stops the node (RULES.md, M64).
 //!
-//! The applier records the state hash after every 64th log entry. Every two seconds a node asks all members for their
-//! hashes. It also asks for the hash after the last entry that they have applied, so that an idle cluster is compared
-//! too. A node whose hash differs from that of a majority of the voters stops, marks its data folder, and does not
-//! start on that folder again. If no majority can be named, all nodes stop: then there is no service, but never two
+//! The applier records the state hash after every 64th log entry. Every two seconds, each node fetches these hashes
+//! from all members. It also fetches the hash at their last applied entry, so that an idle cluster is checked too. A
+//! node whose hash differs from that of a majority of the voters stops and marks its data directory, which prevents a
+//! restart on it. If no hash has a majority, all nodes stop: the service becomes unavailable, but a lock never has two
 //! holders.
 //!
-//! This cannot see what is the same on all nodes: a fault of `apply` itself, or tables from a snapshot of a node that
-//! already differed. The hash is kept up row by row. So a row that changed in memory by itself is seen only once that
-//! row is written again, or read from a checkpoint.
+//! Errors that are identical on all nodes go undetected, such as a bug in `apply` itself or a snapshot from a node that
+//! had already diverged. The hash is updated incrementally, row by row, so in-memory corruption of a row is detected
+//! only when the row is next written or is loaded from a checkpoint.
 
 mod mismatch;
 mod verdict;
@@ -31,33 +31,30 @@ use crate::raft::{Raft, membership};
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::{Member, node_number};
 
-/// The states of this node, by log index.
 type StateHashesByIndex = BTreeMap<u64, StateHash>;
-/// Hashes that a peer told, by log index, with the leader that wrote the entry.
+/// A peer's state hashes by log index, each with the leader that wrote the entry.
 pub(crate) type PeerHashes = BTreeMap<u64, (Option<LeaderStamp>, u128)>;
 
-/// The pause between two comparisons.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A member that does not answer within this is asked again in the next round.
+/// A member that does not respond within this time is skipped until the next round.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How the comparisons with one member went.
+/// The results of comparing state hashes with one member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PeerAgreement {
-    /// The highest log index after which both had the same state hash.
+    /// The highest log index at which both nodes had the same state hash.
     pub agreed_index: Option<u64>,
-    /// The log index after which they differed, when they did last.
+    /// The log index at which the hashes differed, if the latest comparison found a mismatch.
     pub mismatch_index: Option<u64>,
 }
 
-/// What this node has compared since it started.
+/// Statistics on state hash comparisons since this node started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DivergenceStats {
-    /// State hashes of members that were compared with this node's.
+    /// The number of peer state hashes that were compared with this node's.
     pub comparison_count: u64,
-    /// How many of them differed.
     pub mismatch_count: u64,
-    /// By member.
+    /// The results per member, by Raft id.
     pub members: BTreeMap<u64, PeerAgreement>,
 }
 
@@ -73,7 +70,7 @@ impl DivergenceStats {
     }
 }
 
-/// Compares this node with the members of its cluster.
+/// Periodically compares this node's state hashes with those of the other members.
 pub(crate) struct DivergenceDetector {
     own_id: u64,
     raft: Raft,
@@ -93,7 +90,7 @@ impl DivergenceDetector {
         Self { own_id: *raft.node_id(), raft, published, transport, stats, mismatch: None }
     }
 
-    /// Compares until stopped, and then returns None. Returns the reason if this node must not serve any more.
+    /// Returns the reason once this node must stop serving, or `None` on shutdown.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Option<String> {
         loop {
             stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await?;
@@ -124,7 +121,7 @@ impl DivergenceDetector {
         match self.mismatch.as_mut()?.decide(self.own_id, &voters, &reported) {
             MismatchAction::Wait => None,
             MismatchAction::Continue => {
-                // The nodes that differ come to the same result, and stop.
+                // The diverged nodes reach the same verdict and stop themselves.
                 self.mismatch = None;
                 None
             }
@@ -132,25 +129,25 @@ impl DivergenceDetector {
         }
     }
 
-    /// The other members, and the ids of all voters.
+    /// Returns the other members and the ids of all voters.
     fn members(&self) -> (BTreeMap<u64, Member>, BTreeSet<u64>) {
         let membership = membership::latest(&self.raft);
         let others = membership.nodes().filter(|(id, _)| **id != self.own_id);
         (others.map(|(id, member)| (*id, member.clone())).collect(), membership.voter_ids().collect())
     }
 
-    /// The states of this node at all its positions, and after its last applied entry.
+    /// Returns this node's recorded hashes, plus the hash at its last applied entry.
     fn own_hashes(&self) -> StateHashesByIndex {
-        // In this order, because positions are recorded while the tables are locked.
+        // The order matters, because hashes are recorded while the state is locked.
         let current = self.published.current_hash();
         let mut states = self.published.state_hashes.lock().all();
         states.extend(current);
         states
     }
 
-    /// What every member says about the positions at which it was not compared yet.
+    /// Fetches from each member the hashes after the last index at which it agreed with this node.
     async fn fetch_uncompared_hashes(&self, members: &BTreeMap<u64, Member>) -> BTreeMap<u64, PeerHashes> {
-        // Positions that this node does not know itself would only fill the answer.
+        // Skip hashes older than this node's oldest. They cannot be compared and would only fill the response.
         let first = self.published.state_hashes.lock().first_index().unwrap_or(0).saturating_sub(1);
         let agreed: BTreeMap<u64, Option<u64>> = {
             let stats = self.stats.lock();
@@ -162,7 +159,7 @@ impl DivergenceDetector {
         join_all(requests).await.into_iter().filter_map(|(id, hashes)| Some((id, hashes?))).collect()
     }
 
-    /// The hashes of every member from one entry on.
+    /// Fetches each member's hashes from `index` onward.
     async fn fetch_hashes_from(&self, index: u64, members: &BTreeMap<u64, Member>) -> BTreeMap<u64, PeerHashes> {
         let requests = members.iter().map(|(id, member)| async {
             let hashes = self.fetch_hashes(*id, member, index.saturating_sub(1)).await?;
@@ -174,7 +171,7 @@ impl DivergenceDetector {
     async fn fetch_hashes(&self, id: u64, member: &Member, after: u64) -> Option<PeerHashes> {
         let mut client = self.transport.member_client(id, member, ConnectionPurpose::Control).ok()?;
         let request = self.transport.request(id, member, pb::StateHashesRequest { after });
-        // A member that is silent, of an older build, or of another cluster is not compared.
+        // Skip a member that is unreachable, runs an older build, or belongs to another cluster.
         let timeout = self.transport.timing.call_timeout(REQUEST_TIMEOUT);
         let response = tokio::time::timeout(timeout, client.state_hashes(request)).await.ok()?.ok()?;
         Some(from_pb(response.into_inner()))
@@ -205,8 +202,8 @@ impl DivergenceDetector {
     }
 }
 
-/// The hashes that a peer told, at most as many as an answer may hold, and who wrote the entries before them. An older
-/// build does not tell that.
+/// Converts a peer's response, ignoring any hashes beyond the per-response limit. Older builds do not report which
+/// leader wrote each entry.
 pub(crate) fn from_pb(response: pb::StateHashesResponse) -> PeerHashes {
     let hashes = response.hashes.into_iter().take(state_hashes::HASHES_PER_RESPONSE_MAX + 1);
     let convert = |hash: pb::StateHash| {
@@ -216,8 +213,9 @@ pub(crate) fn from_pb(response: pb::StateHashesResponse) -> PeerHashes {
     hashes.map(convert).collect()
 }
 
-/// What a peer told of the entries that this node has, too. Logs can differ after an older copy of a data folder was put
-/// back. Then the tables differ rightly, and what counts is what a majority has (`peers::contradiction`).
+/// Drops the peer's hashes at indexes where the two logs have different entries. Logs can differ after a data directory
+/// was rolled back. The states are then expected to differ, and `integrity::log_conflict` resolves the conflict in
+/// favor of the majority.
 fn filter_matching_entries(own: &StateHashesByIndex, peer_hashes: PeerHashes) -> Hashes {
     let is_same = |index: &u64, leader: Option<LeaderStamp>| {
         own.get(index).zip(leader).is_none_or(|(own, leader)| own.leader == leader)
@@ -229,7 +227,7 @@ fn filter_matching_entries(own: &StateHashesByIndex, peer_hashes: PeerHashes) ->
         .collect()
 }
 
-/// What this node tells a peer: its positions after an entry, and the hash after its last applied entry.
+/// Builds the response to a peer: the recorded hashes after index `after`, plus the hash at the last applied entry.
 pub(crate) fn build_response(published: &PublishedState, after: u64) -> pb::StateHashesResponse {
     let current = published.current_hash();
     let recorded = published.state_hashes.lock().after(after);

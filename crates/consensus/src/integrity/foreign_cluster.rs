@@ -1,11 +1,11 @@
-//! Other clusters at the addresses where this node expects its own.
+//! Detects nodes of other clusters at the addresses where this node expects its peers.
 //!
-//! Nodes that were each started alone are clusters of their own, also after all have got the same `--peers`. Each would
-//! grant every lock, and none can know which of them is to stay. So a node whose cluster is not most of its list grants
-//! no new locks while it finds another cluster there. Renewals and releases go on. Of a healthy cluster with one
-//! stray node, only the stray one stops.
+//! Nodes that were each bootstrapped alone remain separate clusters, even if they are later given the same `--peers`.
+//! Each would grant every lock, and none can determine which cluster should survive. A node therefore grants no new
+//! locks while it finds a foreign node, unless its own cluster includes a majority of its `--peers`. Renewals and
+//! releases continue to work. In a healthy cluster with one stray node, only the stray node is restricted.
 //!
-//! The same questions find a cluster that was restored in the place of this one, wherever that runs.
+//! The same scan detects a restored cluster that has replaced this one, wherever it runs.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -26,17 +26,17 @@ use crate::transport::Transport;
 use crate::types::node_number;
 use crate::types::runtime::spawn_blocking;
 
-/// How often the addresses are asked at which no member of this cluster answers.
+/// How often to query the addresses at which no member of this cluster responds.
 const SCAN_INTERVAL: Duration = Duration::from_secs(3);
-/// The same while this node belongs to no cluster yet.
+/// The polling interval while this node does not belong to a cluster yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The listed nodes that belong to other clusters.
+/// The nodes in `--peers` that belong to other clusters. `None` until the first scan.
 #[derive(Debug, Default)]
 pub(crate) struct ForeignNodes(Mutex<Option<BTreeSet<(u64, String)>>>);
 
 impl ForeignNodes {
-    /// Names them, for people. None: there are none, or nobody was asked yet.
+    /// Describes the foreign nodes for use in messages. Returns `None` if there are none, or before the first scan.
     pub(crate) fn describe(&self) -> Option<String> {
         let foreign_nodes = self.0.lock();
         let descriptions: Vec<String> =
@@ -48,9 +48,10 @@ impl ForeignNodes {
         }
     }
 
-    /// Why a node of these voters grants no new locks. `listed` are the nodes in its settings.
+    /// Returns the reason why this node must not grant new locks, if any. `voters` are the node numbers of its
+    /// cluster's voters, and `listed` those in its `--peers`.
     pub(crate) fn restriction_reason(&self, voters: &BTreeSet<u64>, listed: &[u64]) -> Option<String> {
-        // Only one of several clusters can have most of the same list.
+        // At most one cluster can include a majority of the same list.
         if 2 * listed.iter().filter(|node| voters.contains(node)).count() > listed.len() {
             return None;
         }
@@ -67,7 +68,6 @@ impl ForeignNodes {
     }
 }
 
-/// Looks for nodes of other clusters.
 pub(crate) struct ForeignClusterDetector {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<PublishedState>,
@@ -75,12 +75,12 @@ pub(crate) struct ForeignClusterDetector {
     pub(crate) transport: Arc<Transport>,
     pub(crate) data_dir: PathBuf,
     pub(crate) foreign_nodes: Arc<ForeignNodes>,
-    /// Takes the reason, once another cluster took the place of this node's.
+    /// Set to the reason once another cluster has replaced this one.
     pub(crate) replaced_reason: watch::Sender<Option<String>>,
 }
 
 impl ForeignClusterDetector {
-    /// Looks until the future is dropped.
+    /// Scans periodically until the future is dropped.
     pub(crate) async fn run(self) {
         let mut saved = past_addresses::read(&self.data_dir);
         loop {
@@ -129,7 +129,7 @@ impl ForeignClusterDetector {
         }
     }
 
-    /// Writes down where nodes have been, if that has changed.
+    /// Persists the known node addresses if they have changed.
     async fn save_addresses(&self, saved: &mut PeerLocations) {
         let known = PeerLocations {
             addresses: self.transport.address_book.past_addresses(),

@@ -1,14 +1,14 @@
-//! Leaders whose log contradicts what this node has applied (RULES.md, M103).
+//! Detects a leader whose log conflicts with entries that this node has applied (RULES.md, M103).
 //!
-//! That cannot happen as long as nodes keep what they acknowledged. After an older copy of a data folder was put back, a
-//! majority may have gone on without the last entries, while a node that was away still has them. openraft would cut
-//! the log of that node back, and leave its tables as they are.
+//! This cannot happen as long as nodes keep the entries that they acknowledged. After a data directory is rolled back,
+//! however, a majority may continue without the latest entries while a node that was offline still has them. openraft
+//! would truncate that node's log without reverting its state.
 //!
-//! What counts is what a majority has. So this node gives its own data up if the leader has a majority without it. Until
-//! then it has nothing to do with that leader: of two nodes that contradict each other, neither leads the other one.
+//! The majority's log wins: this node abandons its data if the leader has a majority without it. Until then it rejects
+//! that leader, so that neither of two conflicting nodes can lead the other.
 //!
-//! A conflict belongs to one leader in one term, because a leader's log only grows. The same node may be repaired and
-//! lead a later term legitimately, so that term is judged by its own messages.
+//! A conflict applies to one leader in one term, because a leader's log only grows. The same node may be repaired and
+//! legitimately lead a later term, so each term is checked separately.
 
 use std::sync::Arc;
 
@@ -32,16 +32,16 @@ fn entry_id_from_pb(id: &pb::LogId) -> Option<EntryId> {
     Some(EntryId { leader, index: id.index })
 }
 
-/// Looks at what leaders send. Cheap to clone.
+/// Checks incoming appends and snapshots for log conflicts. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LogConflictDetector {
     raft: Raft,
     published: Arc<PublishedState>,
     log: LogStore,
     transport: Arc<Transport>,
-    /// The last leader whose log conflicted with this node's, until that node shows that it has another log.
+    /// The last leader whose log conflicted with this node's. Cleared once that node turns out to have a different log.
     conflicting_leader: Arc<Mutex<Option<LeaderId>>>,
-    /// Takes the reason why the data of this node do not count any more.
+    /// Set to the reason once this node must abandon its data.
     conflict_reason: watch::Sender<Option<String>>,
 }
 
@@ -56,16 +56,18 @@ impl LogConflictDetector {
         Self { raft, published, log, transport, conflicting_leader: Arc::default(), conflict_reason }
     }
 
-    /// Whether a leader sends entries that contradict this node's. If so, it is rejected for the rest of its term.
+    /// Returns whether an append conflicts with the entries that this node has applied. If so, the leader is rejected
+    /// for the rest of its term.
     pub(crate) fn detect_in_append(&self, leader: RaftId, message: &pb::AppendRequest) -> bool {
-        // openraft refuses a message that it cannot read.
+        // A malformed message is rejected later, when it is converted for openraft.
         let Ok(vote) = vote_from_pb(message.vote) else { return false };
-        // Its heartbeats name no entries, and their stream may be open already. They would keep it in office.
+        // Heartbeats contain no entries, and their stream may already be open. Acknowledging them would let the
+        // conflicting leader keep its leadership.
         if self.has_known_conflict(vote) {
             return true;
         }
         let applied = *self.published.applied.borrow();
-        // Nearly all messages go on where the tables end, or later.
+        // Fast path: almost all messages start after the last applied entry.
         message.prev.as_ref().is_none_or(|prev| prev.index <= applied) && {
             let entries = message.entries.iter().filter_map(|entry| entry.id.as_ref());
             self.detect_in_entries(
@@ -76,7 +78,7 @@ impl LogConflictDetector {
         }
     }
 
-    /// The same for entries that it has.
+    /// Like `detect_in_append`, for any entries that are known to be in the leader's log.
     pub(crate) fn detect_in_entries(
         &self,
         leader: RaftId,
@@ -87,12 +89,12 @@ impl LogConflictDetector {
             return true;
         }
         if self.log.vote_and_last().0 > Some(vote.leader_id) {
-            // It led once, and what nobody else has of its log was never committed.
+            // The sender is a stale leader. Entries that only it has were never committed.
             return false;
         }
         let Some(applied) = self.published.state.read().applied() else { return false };
         let is_conflicting = |entry: &EntryId| {
-            // An error means that the log cannot be read, which openraft will notice.
+            // An error means that the log is unreadable, which openraft will detect.
             entry.index <= applied.index
                 && (conflicts_with_applied(*entry, applied) || self.log.conflicts_with(log_id(*entry)).unwrap_or(false))
         };
@@ -107,18 +109,20 @@ impl LogConflictDetector {
         true
     }
 
-    /// Whether the candidate is the conflicting leader, and its log still ends in an entry of that term.
+    /// Returns whether the candidate is the conflicting leader and its log still ends with an entry from that term.
     pub(crate) fn rejects_vote(&self, request: &VoteRequest<TypeConfig>) -> bool {
         self.still_conflicts(request.vote.leader_id.node_id, request.last_log_id.map(|last| last.leader_id))
     }
 
-    /// Rejects a leader whose log is known to conflict. If it has a majority without this node, this node stops.
+    /// Rejects a leader whose log is known to conflict. If that leader has a majority without this node, also stops
+    /// this node.
     pub(crate) async fn check_leader(&self, leader: RaftId) -> Result<(), Status> {
         if self.conflicting_leader.lock().is_none_or(|conflicting| conflicting.node_id != leader) {
             return Ok(());
         }
         let membership = membership::latest(&self.raft);
-        // If the leader's current log is unknown, its stream opens, and the vote in each message decides.
+        // If the leader's current log cannot be determined, let the stream open. Each message is then checked by its
+        // vote.
         let Some(member) = membership.get_node(&leader) else { return Ok(()) };
         let response = self.transport.identify(&self.transport.address_book.address(leader, member)).await;
         let Some(response) = response.ok().filter(|response| response.node_id == leader) else { return Ok(()) };
@@ -145,8 +149,8 @@ impl LogConflictDetector {
         self.still_conflicts(leader.leader_id.node_id, Some(leader.leader_id))
     }
 
-    /// Whether `node`, whose last entry is by `last_writer`, has the log that conflicted. Clears the conflict if that
-    /// node has another log. If the new log conflicts too, its first append shows that.
+    /// Returns whether `node`, whose last entry was written by `last_writer`, still has the conflicting log. Clears the
+    /// conflict if its log has changed. If the new log also conflicts, its first append reveals that.
     fn still_conflicts(&self, node: RaftId, last_writer: Option<LeaderId>) -> bool {
         let mut conflicting = self.conflicting_leader.lock();
         conflicting.take_if(|conflicting| conflicting.node_id == node && Some(*conflicting) != last_writer);

@@ -1,7 +1,8 @@
-//! How the nodes of a lost cluster learn that another one took its place.
+//! Notifies the nodes of a lost cluster that a restored cluster has replaced it.
 //!
-//! The lost majority may only have been cut off, or without power. If it came back, it would go on with locks that
-//! others hold by now. So every node of the new cluster tells all addresses of the lost one, for ever.
+//! The lost majority may only have been partitioned or powered off. If it came back, it would keep serving locks that
+//! the new cluster has since granted to other holders. Every node of the new cluster therefore keeps notifying all
+//! addresses of the lost cluster indefinitely.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,15 +16,15 @@ use crate::apply::published::PublishedState;
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
 
-/// How often the addresses are told. Until then a lost majority that comes back may serve.
+/// The interval between notifications. A lost majority that comes back can serve until the next one.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(3);
-/// The longest that an address may take to respond. The round trip to these addresses is not measured.
+/// Assumes the maximum round trip, because the round trip to these addresses is not measured.
 const RESPONSE_TIMEOUT: Duration = call_timeout(Duration::from_millis(500), ROUND_TRIP_MAX);
 
-/// Tells the nodes of lost clusters until the future is dropped. Returns if there are none.
+/// Notifies the nodes of replaced clusters until the future is dropped. Returns if this cluster has not replaced any.
 pub(crate) async fn notify_replaced_clusters(published: Arc<PublishedState>, transport: Arc<Transport>) {
     let mut applied = published.applied.subscribe();
-    // The sender lives as long as `shared`.
+    // The sender lives as long as `published`.
     let _ = applied.wait_for(|_| published.state.read().cluster().is_some()).await;
     let (successor, replaced) = {
         let state = published.state.read();
@@ -31,7 +32,7 @@ pub(crate) async fn notify_replaced_clusters(published: Arc<PublishedState>, tra
     };
     let lost: Vec<String> = replaced.iter().map(|lost| lost.cluster.to_string()).collect();
     while !lost.is_empty() {
-        // A node of a lost cluster may also come back where one of this cluster is expected.
+        // A node of a lost cluster may also come back at an address that this cluster has used.
         let mut addresses: BTreeSet<String> = transport.address_book.past_addresses().into_iter().collect();
         addresses.extend(replaced.iter().flat_map(|lost| lost.addresses.iter().cloned()));
         addresses.remove(&transport.address_book.own_address);
@@ -44,7 +45,7 @@ async fn send_retire(transport: &Transport, address: &str, lost: &[String], succ
     let Ok(mut client) = transport.client(address, ConnectionPurpose::Retire) else { return };
     for cluster in lost {
         let request = pb::RetireRequest { cluster_id: cluster.clone(), successor_id: successor.to_owned() };
-        // Mostly nobody is there, or a node of the new cluster.
+        // Usually the address is unreachable or belongs to a node of the new cluster.
         if !matches!(tokio::time::timeout(RESPONSE_TIMEOUT, client.retire(request)).await, Ok(Ok(_))) {
             break;
         }
@@ -52,7 +53,7 @@ async fn send_retire(transport: &Transport, address: &str, lost: &[String], succ
     transport.drop_connection(address, ConnectionPurpose::Retire);
 }
 
-/// Why a node of the cluster `own` stops, if one of these answers says that another cluster took its place.
+/// Returns the reason to stop if any response reports that cluster `own` has been replaced.
 pub(crate) fn find_replaced_reason<'a>(
     own: &str,
     responses: impl IntoIterator<Item = &'a pb::IdentifyResponse>,
@@ -61,7 +62,7 @@ pub(crate) fn find_replaced_reason<'a>(
     Some(replaced_message(own, successor.cluster_id.as_deref()?))
 }
 
-/// Stops this node for this reason. Only the first one counts.
+/// Sets the reason, which stops this node. Only the first reason is kept.
 pub(crate) fn set_replaced_reason(replaced_reason: &watch::Sender<Option<String>>, reason: String) {
     replaced_reason.send_if_modified(|current| {
         let is_new = current.is_none();
@@ -70,7 +71,7 @@ pub(crate) fn set_replaced_reason(replaced_reason: &watch::Sender<Option<String>
     });
 }
 
-/// What a node is told that belongs to the lost cluster.
+/// Builds the message with which a node of a replaced cluster stops.
 pub(crate) fn replaced_message(lost: &str, successor: &str) -> String {
     format!(
         "this data directory belongs to cluster {lost}, which was replaced by cluster {successor}. Move the directory \

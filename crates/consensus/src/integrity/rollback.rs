@@ -1,9 +1,10 @@
-//! What this node has promised, and lost with its data (RULES.md, M102).
+//! Detects a rolled-back data directory: votes and entries that this node acknowledged and no longer has (RULES.md,
+//! M102).
 //!
-//! An operator may put back an older copy of a data folder, or the snapshot of a virtual machine. If the node then voted
-//! as if nothing had happened, a node without its entries could win, and locks that were granted would be forgotten. So
-//! after a start it asks the others what they have heard from it. Until it has that again, it stands for no election,
-//! and votes only for nodes that have it.
+//! An operator may revert a data directory or a virtual machine to an older copy. If the node then voted normally, a
+//! candidate without the lost entries could win, and granted locks would be lost. After startup, the node therefore
+//! queries the other members for what it acknowledged to them. Until it has recovered all of that, it does not
+//! campaign, and votes only for candidates that have those entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,25 +22,26 @@ use crate::transport::Transport;
 use crate::transport::convert::log_id_from_pb;
 use crate::types::{LeaderId, LogId, Member, RaftId, TypeConfig, node_number};
 
-/// The pause between two rounds of questions.
+/// The delay between rounds of queries.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What this node owes to its cluster.
+/// The result of the rollback check.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum RollbackState {
-    /// It has not asked yet.
+    /// The other members have not been queried yet.
     #[default]
     Unchecked,
     Intact,
     RolledBack(Acknowledged),
 }
 
-/// What this node owes to its cluster, for those who count its vote.
+/// Shares the result of the rollback check with the handler for vote requests.
 #[derive(Debug, Default)]
 pub(crate) struct RollbackGuard(Mutex<RollbackState>);
 
 impl RollbackGuard {
-    /// Whether this node cannot judge a candidate, or knows that the candidate lacks what this node had.
+    /// Returns whether to reject a vote request: either the check has not run yet, or granting the vote could
+    /// contradict a lost acknowledgement.
     pub(crate) fn rejects_vote(&self, request: &VoteRequest<TypeConfig>) -> bool {
         match *self.0.lock() {
             RollbackState::Unchecked => true,
@@ -51,21 +53,20 @@ impl RollbackGuard {
     }
 }
 
-/// What a node has: its vote, and the last entry in its log.
 type VoteAndLastLogId = (Option<LeaderId>, Option<LogId>);
 
-/// Whether a node with this vote and log has forgotten a promise. After a greater vote, a later leader may have cut the
-/// log back rightly.
+/// Returns whether a node with this vote and log has lost something that it acknowledged. If its vote is higher than
+/// the acknowledged one, a later leader may have truncated the log legitimately.
 fn is_rolled_back(ack: Acknowledged, (vote, last): VoteAndLastLogId) -> bool {
     vote < Some(ack.leader_id) || vote == Some(ack.leader_id) && last < ack.last_log_id
 }
 
-/// Whether a node that had forgotten a promise has all of it again.
+/// Returns whether a rolled-back node has caught up with what it acknowledged.
 fn is_recovered(ack: Acknowledged, (vote, last): VoteAndLastLogId) -> bool {
     vote >= Some(ack.leader_id) && last >= ack.last_log_id
 }
 
-/// Asks the other members after a start.
+/// Queries the other members after startup and updates the `RollbackGuard`.
 pub(crate) struct RollbackCheck {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -75,15 +76,17 @@ pub(crate) struct RollbackCheck {
 }
 
 impl RollbackCheck {
-    /// Returns once this node owes nothing.
+    /// Returns once this node is not missing anything that it acknowledged, and either all members have responded or
+    /// there is a leader.
     pub(crate) async fn run(self) {
         self.raft.runtime_config().elect(false);
         let mut lost_ack = None;
         loop {
-            // This fails only once openraft has stopped.
+            // This fails only if openraft has stopped.
             let Some(members) = self.other_members().await else { return };
             let responses = self.query_members(&members).await;
-            // After the answers: what the others have heard meanwhile is on this disk.
+            // Read the log after the responses have arrived, so that it includes anything that this node acknowledged
+            // in the meantime.
             let local = self.log.vote_and_last();
             let reported = responses.iter().filter_map(|response| Acknowledged::from_pb(response.promise?).ok()).max();
             if lost_ack.is_none()
@@ -124,7 +127,7 @@ impl RollbackCheck {
 
     async fn other_members(&self) -> Option<Vec<(RaftId, Member)>> {
         let own = *self.raft.node_id();
-        // A moment after the start, openraft's metrics do not show yet what is in the log.
+        // Read the Raft state directly: right after startup, openraft's metrics do not reflect the log yet.
         let members = self.raft.with_raft_state(move |state| {
             let nodes = state.membership_state.effective().membership().nodes();
             nodes.filter(|(id, _)| **id != own).map(|(id, member)| (*id, member.clone())).collect()
@@ -136,7 +139,7 @@ impl RollbackCheck {
         let requests = members.iter().map(|(id, member)| async move {
             let response = self.transport.identify(&self.transport.address_book.address(*id, member)).await.ok()?;
             let response = Some(response).filter(|response| node_number(response.node_id) == node_number(*id))?;
-            // The first election after a start may come before the next periodic probe.
+            // The first election after startup may happen before the next periodic probe.
             self.transport.clocks.record(*id, response.unix_ms);
             Some(response)
         });

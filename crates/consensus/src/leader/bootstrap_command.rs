@@ -1,11 +1,13 @@
-//! What a new cluster begins with.
+//! Builds the first command of a new or restored cluster.
 //!
-//! Resources that are guarded by fencing tokens outlive the cluster that made the tokens. A cluster that is founded in
-//! its place, with empty folders, has to go on above them. The wall clock tells it where that is. A backup tells it,
-//! too: the clock may have been ahead when the lost cluster was founded, and may have been set right since.
+//! Resources that are guarded by fencing tokens outlive the cluster that issued the tokens. A replacement cluster that
+//! starts with empty data directories must therefore issue higher tokens. It derives its first token from the wall
+//! clock, and also from the backup if there is one: the clock may have been ahead when the lost cluster was
+//! bootstrapped, and corrected since.
 //!
-//! A restore begins on one node, with one clock. So its counters start at a lower bound that needs no clock, and are
-//! raised to the current time when the cluster opens: by then all nodes have joined, and nothing has been granted.
+//! A restore starts on one node, with only one clock. Its counters therefore start at a lower bound that does not
+//! depend on the clock, and are raised to the current time when the grace period ends. By then all nodes have joined,
+//! and nothing has been granted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,15 +22,15 @@ use crate::storage::backup::Backup;
 use crate::transport::peer_clocks::PeerClocks;
 use crate::types::clock::EARLIEST_VALID_TIME;
 
-/// How many tokens, and as many leases, one second of the wall clock is worth. No cluster makes more, because it takes
-/// longer than that to apply a grant. So a cluster starts above everything that an earlier one gave out, however soon
-/// it is founded after that.
+/// How far the token and lease counters advance per second of wall-clock time. No cluster can issue tokens this fast,
+/// because applying a grant takes longer. A new cluster therefore starts above every token of an earlier one, however
+/// soon after it is bootstrapped.
 const TOKENS_PER_SECOND: u128 = 1 << 20;
 
-/// A backup's timestamp is rounded down to this.
+/// A backup's timestamp is rounded down to a multiple of this.
 const BACKUP_TIME_RESOLUTION: Duration = Duration::from_secs(1);
 
-/// The clock is too wrong to tell where counters start.
+/// The wall clock is too far behind to seed the counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ClockBehindError {
     #[error(
@@ -44,7 +46,7 @@ pub(crate) enum ClockBehindError {
     Backup { seconds: u64 },
 }
 
-/// What this node founds a cluster with, if that is its task.
+/// Builds the bootstrap or restore command, in case this node has to propose it.
 #[derive(Clone)]
 pub(crate) struct BootstrapCommand {
     restore: Option<Arc<RestoreOptions>>,
@@ -56,7 +58,7 @@ impl BootstrapCommand {
         Self { restore: restore.map(Arc::new), drift_max_ppm }
     }
 
-    /// The first token and the first lease of a cluster that is founded at this time, since 1970.
+    /// Returns the first token and lease number of a cluster that is bootstrapped at Unix time `unix`.
     pub(crate) fn counter_start(&self, unix: Duration) -> Result<u64, ClockBehindError> {
         let start = counter_start_from_clock(unix)?;
         let Some(backup) = self.restore.as_ref().and_then(|restore| restore.backup.as_ref()) else { return Ok(start) };
@@ -64,11 +66,13 @@ impl BootstrapCommand {
         let Some(elapsed) = unix.checked_sub(backup_time) else {
             return Err(ClockBehindError::Backup { seconds: (backup_time - unix).as_secs().max(1) });
         };
-        // The lost cluster may have gone on after the backup. The time of that has no fractions.
+        // The lost cluster may have kept issuing tokens after the backup. The backup's timestamp is rounded down to
+        // whole seconds.
         Ok(start.max(backup.next_number.saturating_add(time_to_counter(elapsed + BACKUP_TIME_RESOLUTION))))
     }
 
-    /// The command that founds the cluster. `level` is the highest that all its first members support.
+    /// Returns the operation that bootstraps or restores the cluster. `level` is the highest format level that all
+    /// initial members support.
     pub(crate) fn operation(
         &self,
         cluster: ClusterId,
@@ -85,7 +89,7 @@ impl BootstrapCommand {
         let limits = backup.map(|backup| backup.limits.clone()).unwrap_or_default();
         let grace_period = restore.grace_period.unwrap_or_else(|| {
             let ttl_max = backup.map_or(Duration::from_millis(limits.ttl_ms_max), |backup| backup.ttl_max());
-            // As long as a lease can last (RULES.md, M40).
+            // The longest time that a lease can last (RULES.md, M40).
             ttl_max + ttl_max * (2 * self.drift_max_ppm) / 1_000_000
         });
         Ok(Operation::Refound(RestoreCluster {
@@ -99,15 +103,16 @@ impl BootstrapCommand {
     }
 }
 
-/// Where the counters of a restored cluster can stay until [`counter_after_grace_period`] applies. None if the backup's tokens
-/// were ahead of its timestamp: the leader that opens the cluster may not have the backup, and so not that offset.
+/// Returns the value at which a restored cluster's counters can stay until [`counter_after_grace_period`] applies.
+/// Returns `None` if the backup's tokens were ahead of its timestamp, because the leader that ends the grace period may
+/// not have the backup and could not account for that offset.
 fn provisional_start(backup: Option<&Backup>) -> Option<u64> {
     let Some(backup) = backup else { return Some(time_to_counter(EARLIEST_VALID_TIME)) };
     let bound = time_to_counter(Duration::from_secs(backup.time) + BACKUP_TIME_RESOLUTION);
     (backup.next_number <= bound).then_some(bound)
 }
 
-/// The lowest token and lease number with which a restored cluster may open.
+/// Returns the minimum token and lease number that a restored cluster may issue after its grace period.
 pub(crate) fn counter_after_grace_period(published: &PublishedState, clocks: &PeerClocks) -> u64 {
     let counter_time = counter_to_time(published.state.read().highest_counter());
     let now = clocks.estimate_now(counter_time).unwrap_or_else(|| published.clock.unix());
@@ -115,7 +120,7 @@ pub(crate) fn counter_after_grace_period(published: &PublishedState, clocks: &Pe
     time_to_counter(now + BACKUP_TIME_RESOLUTION).min(RAISED_COUNTER_MAX)
 }
 
-/// Where a cluster starts that knows nothing of an earlier one.
+/// Returns the initial counter value of a cluster that has no backup to start from.
 fn counter_start_from_clock(unix: Duration) -> Result<u64, ClockBehindError> {
     const DAY: u64 = 24 * 60 * 60;
     if unix < EARLIEST_VALID_TIME {
@@ -124,12 +129,13 @@ fn counter_start_from_clock(unix: Duration) -> Result<u64, ClockBehindError> {
     Ok(time_to_counter(unix))
 }
 
-/// More tokens than a cluster gives out in this time.
+/// Converts a duration to a counter value. The result exceeds the number of tokens that a cluster can issue in that
+/// time.
 pub(super) fn time_to_counter(time: Duration) -> u64 {
     u64::try_from(time.as_nanos() * TOKENS_PER_SECOND / Duration::from_secs(1).as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The time that has as many numbers.
+/// The inverse of `time_to_counter`.
 pub(super) fn counter_to_time(counter: u64) -> Duration {
     let nanos = u128::from(counter) * Duration::from_secs(1).as_nanos() / TOKENS_PER_SECOND;
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
@@ -144,7 +150,7 @@ mod tests {
         let second = EARLIEST_VALID_TIME.as_secs() + 7;
         let at = |nanos| counter_start_from_clock(Duration::new(second, nanos)).unwrap();
         assert_eq!(at(0), second << 20, "where clusters of earlier builds started in that second");
-        // A node that is killed and started again needs longer than a millisecond.
+        // Killing and restarting a node takes longer than a millisecond.
         assert!(at(1_000_000) >= at(0) + 1_000 && at(999_999_999) > at(998_999_999));
         assert!(at(999_999_999) < (second + 1) << 20, "not above a cluster that is founded in the next one");
         let (converted, real) = (counter_to_time(at(999_999_999)), Duration::new(second, 999_999_999));
@@ -166,7 +172,7 @@ mod tests {
         assert_eq!(counter_start_from_clock(Duration::ZERO), Err(ClockBehindError::Build { days: 20_557 }));
     }
 
-    /// The clock that the lost cluster was founded by was ahead.
+    /// The clock was ahead when the lost cluster was bootstrapped.
     #[test]
     fn restored_counter_exceeds_backup_by_elapsed_time() {
         let (time, next_number) = (EARLIEST_VALID_TIME.as_secs() + 100, (EARLIEST_VALID_TIME.as_secs() + 5_000) << 20);

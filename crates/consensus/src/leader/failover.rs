@@ -1,19 +1,19 @@
-//! Notices early that the process of the leader has ended.
+//! Speeds up failover when the leader's process has exited.
 //!
-//! A leader that falls silent keeps its lease, because it may be slow or paused. Its followers then wait for an
-//! election time-out. A process that has ended leaves more than silence: its host resets its connections and refuses
-//! new ones.
+//! A leader that stops responding keeps its leader lease, because it may only be slow or paused, and its followers wait
+//! for an election timeout. A process that has exited is easier to detect: its host resets existing connections and
+//! refuses new ones.
 //!
-//! So a follower checks whether the leader's port refuses connections. It does so when its stream from the leader
-//! broke, or when it has missed some heartbeats: a new leader may end before it has opened a stream. If the port
-//! refuses, the follower gives up the lease at once and asks for a pre-vote.
+//! A follower therefore probes the leader's port when its stream from the leader breaks. It also probes after several
+//! missed heartbeats, because a new leader may exit before it opens a stream. If the connection is refused, the
+//! follower revokes the leader lease immediately and starts a pre-vote.
 //!
-//! This is safe whatever really happened. The lease only keeps elections calm: reads and answers ask a quorum, and a
-//! leader's clock starts anew. It also stays calm: a follower that has heard from the leader refuses the pre-vote, so a
-//! majority has to see that the leader is gone.
+//! This is safe even if the follower is wrong. The lease only prevents needless elections: reads and responses are
+//! confirmed by a quorum, and each leader starts its own clock. It is not disruptive either: a follower that is still
+//! in contact with the leader rejects the pre-vote, so a majority must agree that the leader is gone.
 //!
-//! All followers notice at the same moment. Two that campaign at once can split the votes, and then both wait for an
-//! election time-out after all. So they take turns, in the order of their ids.
+//! All followers detect the exit at the same moment. If two campaigned concurrently, they could split the vote and have
+//! to wait for an election timeout after all, so they take turns in the order of their ids.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,26 +29,26 @@ use crate::transport::Transport;
 use crate::types::runtime::spawn;
 use crate::types::{Vote, node_number};
 
-/// A process that ends may seem to listen for a while after its first connection broke.
+/// An exiting process may still accept connections briefly after its first connection breaks.
 const PROBES_MAX: u32 = 5;
-/// How many heartbeats a leader may miss before a follower checks on it.
+/// The number of missed heartbeats after which a follower probes the leader.
 const MISSED_HEARTBEATS_MAX: u32 = 3;
-/// How long an election takes on a busy machine, with two votes synced. A longer one may run into the turn of the next
-/// follower.
+/// The length of each follower's turn: enough for an election on a busy machine, including syncing two votes to disk. A
+/// slower election may overlap with the next follower's turn.
 const TURN_DURATION: Duration = Duration::from_millis(40);
-/// When a follower campaigns in its turn. The others may notice the loss a little later, and refuse until then. That
-/// costs nothing.
+/// The offsets within its turn at which a follower campaigns. The other followers may detect the exit slightly later
+/// and reject the first pre-vote, which is harmless.
 const CAMPAIGN_OFFSETS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(15)];
-/// `TURN_DURATION` and `CAMPAIGN_OFFSETS` have room for this round trip. Probes take a few ms on any busy machine, and adding those
-/// delayed a failover on one machine by 4 ms.
+/// The round trip that `TURN_DURATION` and `CAMPAIGN_OFFSETS` already allow for. Probes take a few ms on any busy
+/// machine, and adding that time delayed failover by 4 ms in a single-machine cluster.
 const ROUND_TRIP_ALLOWANCE: Duration = Duration::from_millis(10);
-/// A follower that lags further with applying leaves the campaign to the others, or to the election time-outs. A new
-/// leader takes no commands before it has caught up.
+/// A follower with more unapplied entries than this leaves the campaign to the others, or to the election timeout. A
+/// new leader accepts no commands until it has caught up.
 const APPLY_LAG_MAX: u64 = 1_000;
-/// After this many turns of each follower, the election time-outs decide.
+/// After this many turns per follower, the normal election timeout takes over.
 const ROUNDS_MAX: u32 = 6;
 
-/// Finds out whether the leader is gone, after broken streams and during silence.
+/// A handle to the task that probes the leader after a broken stream or missed heartbeats.
 pub(crate) struct FailoverHandle {
     stream_broken: Notify,
 }
@@ -73,13 +73,13 @@ impl FailoverHandle {
         this
     }
 
-    /// A stream from the leader broke.
+    /// Reports that a stream from the leader broke.
     pub(crate) fn notify_stream_broken(&self) {
         self.stream_broken.notify_one();
     }
 }
 
-/// What a follower needs to watch its leader.
+/// Monitors the leader from a follower.
 pub(crate) struct LeaderMonitor {
     pub(crate) raft: Raft,
     pub(crate) leadership: Arc<Leadership>,
@@ -88,7 +88,8 @@ pub(crate) struct LeaderMonitor {
 }
 
 impl LeaderMonitor {
-    /// Waits until the leader has missed some heartbeats. Each further call waits for as many again.
+    /// Waits until the leader has missed `MISSED_HEARTBEATS_MAX` heartbeats. Every call waits at least that long, even
+    /// if the leader was already overdue.
     async fn wait_for_missed_heartbeats(&self) {
         let timeout = self.transport.timing.scaled(self.heartbeat_interval * MISSED_HEARTBEATS_MAX);
         let mut remaining = timeout;
@@ -98,34 +99,35 @@ impl LeaderMonitor {
         }
     }
 
-    /// Campaigns if no process listens any more at the address of the leader.
+    /// Campaigns if no process is listening at the leader's address anymore.
     async fn campaign_if_leader_exited(&self, probes_max: u32) {
         let vote = current_vote(&self.raft);
         let Some((leader, _)) = self.leadership.current_leader() else { return };
         if leader == *self.raft.node_id() || !vote.committed || vote.leader_id.node_id != leader {
             return;
         }
-        // At an address where it never answered, a refusal says nothing.
+        // A refused connection proves nothing unless the leader has responded at that address before.
         let Some(address) = self.transport.address_book.verified_address(leader) else { return };
         if !self.transport.is_connection_refused(&address, probes_max).await || self::current_vote(&self.raft) != vote {
             return;
         }
         tracing::info!(leader = node_number(leader), "the leader's process has exited");
-        // This makes openraft take back the lease of a leader. It names no successor, so no node campaigns because of
-        // it without a pre-vote.
+        // A transfer to the old leader itself makes openraft revoke the leader lease. It names no other successor, so
+        // no node campaigns without a pre-vote as a result.
         let revoke_lease = TransferLeaderRequest::new(vote, leader, None);
         if self.raft.handle_transfer_leader(revoke_lease).await.is_ok() {
             self.campaign(leader, vote).await;
         }
     }
 
-    /// Campaigns in turn with the others, until there is another vote: for this follower or for another.
+    /// Takes turns campaigning with the other followers until this node's vote changes, whether to itself or to another
+    /// candidate.
     async fn campaign(&self, old_leader: u64, vote: Vote) {
         let (position, followers) = self.campaign_position(old_leader);
         if !self.is_voter() || self.leadership.apply_lag() > APPLY_LAG_MAX {
             return;
         }
-        // A turn has room for two pre-votes and a vote. A pre-vote that started earlier would cancel the previous one.
+        // A turn must fit two pre-votes and a vote. Starting the second pre-vote any earlier would cancel the first.
         let round_trip = self.transport.timing.round_trip().saturating_sub(ROUND_TRIP_ALLOWANCE);
         let turn = TURN_DURATION + 3 * round_trip;
         let offsets = [CAMPAIGN_OFFSETS[0], CAMPAIGN_OFFSETS[1] + round_trip * 5 / 4];
@@ -146,7 +148,7 @@ impl LeaderMonitor {
         membership::latest(&self.raft).voter_ids().any(|id| id == *self.raft.node_id())
     }
 
-    /// The place of this node among the remaining voters, and how many these are.
+    /// Returns this node's position among the remaining voters, and the number of those voters.
     fn campaign_position(&self, old_leader: u64) -> (u32, u32) {
         let membership = membership::latest(&self.raft);
         let remaining = membership.voter_ids().filter(|id| *id != old_leader);

@@ -1,4 +1,4 @@
-//! Carries commands from this node to the leader: many in a message, and all on one stream.
+//! Forwards commands from this node to the leader, in batches over a single stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ pub(crate) struct ForwardedProposal {
     pub(crate) reply: Reply,
 }
 
-/// Forwards commands to the present leader. They go to one leader at a time. The stream to the former leader is closed
-/// first. What that one still answers is ignored, because its replies are gone with the stream.
+/// Forwards commands to the current leader. Only one stream is open at a time. When the leader changes, the old stream
+/// is closed first and its pending replies are dropped, so late responses from the former leader are ignored.
 pub(crate) struct Forwarder {
     transport: Arc<Transport>,
     current: Mutex<Option<LeaderStream>>,
     progress: Arc<ForwardProgress>,
 }
 
-/// Log indexes that calls and the stream exchange.
+/// Log indexes shared between the callers and the stream task.
 #[derive(Default)]
 struct ForwardProgress {
     acknowledged_index: AtomicU64,
@@ -54,24 +54,25 @@ impl Forwarder {
         Self { transport, current: Mutex::new(None), progress: Arc::default() }
     }
 
-    /// A committed log index that includes the commands whose outcomes have arrived. 0 if the leader does not report it.
+    /// Returns a committed log index that covers all commands whose outcomes have arrived, or 0 if the leader does not
+    /// report one.
     pub(crate) fn acknowledged_index(&self) -> u64 {
         self.progress.acknowledged_index.load(Ordering::Acquire)
     }
 
-    /// Requests the commit notice for `index` now. The leader would delay it, in case another entry follows.
+    /// Requests the commit notice for `index` immediately. The leader would otherwise delay it in case another entry
+    /// follows.
     pub(crate) fn request_commit_notice(&self, index: u64) {
         self.progress.urgent_commit.raise(index);
     }
 
-    /// Sends one command to the leader. If the reply is dropped, the stream broke, and the fate of the command is
-    /// unknown.
+    /// Sends one command to the leader. If `reply` is dropped, the stream broke and the command's outcome is unknown.
     pub(crate) fn forward(&self, leader: u64, member: &Member, command: Bytes, reply: Reply) {
         let mut current = self.current.lock();
         let usable =
             current.as_ref().is_some_and(|c| c.leader == leader && c.member == *member && !c.commands.is_closed());
         if !usable {
-            // Dropping the old sender ends the task of the old stream, and with it every reply that it owed.
+            // Dropping the old sender ends the old stream's task, which drops all its pending replies.
             *current = None;
             let (commands, receiver) = mpsc::channel(PENDING_MAX);
             spawn(run_stream(
@@ -86,8 +87,8 @@ impl Forwarder {
         if let Some(current) = current.as_ref()
             && let Err(error) = current.commands.try_send(ForwardedProposal { command, reply })
         {
-            // The command was never sent, so it has had no effect. If the channel is closed, the stream broke just now,
-            // and the caller tries another one.
+            // The command was never sent, so it had no effect. A closed channel means that the stream just broke, and
+            // the caller retries on a new one.
             let (unsent, result) = match error {
                 mpsc::error::TrySendError::Full(unsent) => (unsent, ProposalResult::Busy),
                 mpsc::error::TrySendError::Closed(unsent) => (unsent, ProposalResult::NotLeader),
@@ -97,10 +98,10 @@ impl Forwarder {
     }
 }
 
-/// The replies that are owed, by the id on the stream.
+/// The replies that await a response from the leader, by the command's id on the stream.
 pub(crate) type PendingReplies = BTreeMap<u64, Reply>;
 
-/// Runs one stream to one leader, until it breaks or there is no more sender.
+/// Runs a stream to one leader until the stream breaks or the sender of `commands` is dropped.
 async fn run_stream(
     transport: Arc<Transport>,
     leader: u64,
@@ -116,10 +117,10 @@ async fn run_stream(
         Ok(response) => response.into_inner(),
         Err(status) => {
             tracing::debug!(leader = node_number(leader), %status, "cannot open a forwarding stream to the leader");
-            // After a stale name lookup, this connection may lead to another node.
+            // After a stale DNS lookup, this connection may point to a different node.
             transport.drop_connection(&transport.address_book.address(leader, &member), ConnectionPurpose::Forward);
             transport.address_book.mark_suspect(leader);
-            // Nothing was sent yet.
+            // No command has been sent yet, so all of them can be retried safely.
             commands.close();
             while let Ok(forwarded) = commands.try_recv() {
                 forwarded.reply.send(ProposalResult::NotLeader);
@@ -152,7 +153,8 @@ async fn run_stream(
             answer = outcomes.message() => match answer {
                 Ok(Some(message)) => {
                     failpoint!("peer_forward::answer::after", pass);
-                    // Before the outcomes are delivered, because a client may send its next call at once.
+                    // Store this before delivering the outcomes, because a client may send its next request
+                    // immediately.
                     progress.acknowledged_index.store(message.applied_index, Ordering::Release);
                     deliver_results(message, &mut pending);
                 }
@@ -166,7 +168,7 @@ async fn run_stream(
     }
 }
 
-/// Packs commands into messages of bounded size. Leaves out commands whose callers have gone away.
+/// Packs commands into messages of bounded size. Skips commands whose callers are no longer waiting.
 pub(crate) fn pack_commands(
     buffer: &mut Vec<ForwardedProposal>,
     pending: &mut PendingReplies,
@@ -194,7 +196,6 @@ pub(crate) fn pack_commands(
     messages
 }
 
-/// Hands the outcomes to the callers that wait for them.
 pub(crate) fn deliver_results(message: pb::ForwardResponse, pending: &mut PendingReplies) {
     for outcome in message.outcomes {
         if let Some(reply) = pending.remove(&outcome.id) {
@@ -203,7 +204,6 @@ pub(crate) fn deliver_results(message: pb::ForwardResponse, pending: &mut Pendin
     }
 }
 
-/// What the leader said about one command.
 pub(crate) fn result_from_pb(result: Option<Wire>) -> ProposalResult {
     match result {
         Some(Wire::Outcome(bytes)) => match codec::decode(&bytes) {
@@ -222,8 +222,8 @@ pub(crate) fn result_from_pb(result: Option<Wire>) -> ProposalResult {
     }
 }
 
-/// Queues, at the leader, what another node forwarded. A command that is malformed or too large is an error, which
-/// gives the size of the command in bytes. Such a command must not reach the log, because every node would stop at it.
+/// Queues forwarded commands on the leader. If a command is malformed or too large, returns its size in bytes as the
+/// error. Such a command must not reach the log, because it would stop every node.
 pub(crate) fn propose_forwarded(
     message: pb::ForwardRequest,
     current_level: impl Fn() -> u32,
@@ -235,7 +235,7 @@ pub(crate) fn propose_forwarded(
         let command = codec::decode_command(&forwarded.command).ok();
         let command = command.filter(|_| bytes <= COMMAND_BYTES_MAX).ok_or(bytes)?;
         let reply = Reply::Forwarded { id: forwarded.id, to: results.clone() };
-        // The sender checked this by what it has applied. This node may have applied less, or more.
+        // The sender checked the level against its own applied state, which may be ahead of or behind this node's.
         if command.operation.level() > current_level() {
             reply.send(ProposalResult::LevelTooLow);
             continue;
@@ -245,7 +245,8 @@ pub(crate) fn propose_forwarded(
     Ok(())
 }
 
-/// Packs the fates of forwarded commands into messages of bounded size. A refusal may list many holders.
+/// Packs the results of forwarded commands into messages of bounded size. A single result can be large, because a
+/// rejection may list many holders.
 pub(crate) fn pack_results(results: &mut Vec<(u64, ProposalResult)>) -> Vec<pb::ForwardResponse> {
     let mut messages = Vec::with_capacity(1);
     let mut message = pb::ForwardResponse { outcomes: Vec::with_capacity(results.len()), applied_index: 0 };
@@ -264,7 +265,6 @@ pub(crate) fn pack_results(results: &mut Vec<(u64, ProposalResult)>) -> Vec<pb::
     messages
 }
 
-/// What the leader answers to one forwarded command.
 pub(crate) fn result_to_pb(id: u64, fate: ProposalResult) -> pb::ForwardedOutcome {
     let not_proposed = |reason: pb::not_proposed::Reason| Wire::NotProposed(pb::NotProposed { reason: reason.into() });
     let result = match fate {
@@ -289,7 +289,7 @@ mod tests {
             let rejection = Rejection::Invalid { field: "a".repeat(length), problem: String::new() };
             ProposalResult::Applied(Outcome::Refused(rejection))
         };
-        // The first two fit into one, the third is longer than any should be.
+        // The first two fit in one message. The third exceeds the message size limit by itself.
         let lengths = [MESSAGE_BYTES_MAX / 3, MESSAGE_BYTES_MAX / 2, 2 * MESSAGE_BYTES_MAX, 1];
         let mut results: Vec<(u64, ProposalResult)> = (0..).zip(lengths.map(result)).collect();
         let messages = pack_results(&mut results);

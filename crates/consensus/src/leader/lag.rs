@@ -1,20 +1,20 @@
-//! How far a node lags, by time.
+//! Measures a node's lag in time rather than in entries.
 //!
-//! A number of entries says little: one entry may take a microsecond to apply, another one 40 ms. So what counts is how
-//! long ago a node would have been up to date with what it has now.
+//! An entry count means little, because applying an entry can take anywhere from a microsecond to 40 ms. A node's lag
+//! is instead the time since its applied state was last current.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A node whose state is older than this takes no calls. Others would wait for it.
+/// A node that lags by more than this is not ready, because requests would have to wait for it to catch up.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
 
-/// What was committed at some moments of the last [`LAG_MAX`], from the earliest on.
+/// Samples of the commit index over the last [`LAG_MAX`], oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct CommitHistory(VecDeque<(Duration, u64)>);
 
 impl CommitHistory {
-    /// Notes the last committed entry of this moment, in monotonic time.
+    /// Records the commit index at monotonic time `now`.
     pub(crate) fn record(&mut self, now: Duration, committed: u64) {
         while self.0.front().is_some_and(|(at, _)| now.saturating_sub(*at) > LAG_MAX) {
             self.0.pop_front();
@@ -22,8 +22,8 @@ impl CommitHistory {
         self.0.push_back((now, committed));
     }
 
-    /// The last entry that was committed [`LAG_MAX`] ago: a node lags if it lacks this. None: no leader has said yet what
-    /// is committed.
+    /// Returns the commit index as of [`LAG_MAX`] ago. A node that has not applied it is lagging. Returns `None` if no
+    /// leader has reported a commit index yet.
     pub(crate) fn required_index(&self) -> Option<u64> {
         self.0.front().map(|(_, committed)| *committed)
     }
@@ -37,15 +37,15 @@ mod tests {
     fn required_index_trails_commit_index_by_lag_limit() {
         let (mut commits, ms) = (CommitHistory::default(), Duration::from_millis);
         assert_eq!(commits.required_index(), None);
-        // At first it needs all that it hears of.
+        // Initially, the node must have applied everything up to the first sample.
         commits.record(ms(5_000), 1_000_000);
         assert_eq!(commits.required_index(), Some(1_000_000));
-        // Under load it never has the last entries.
+        // Under load, the node is allowed to trail the latest entries.
         for step in 1..=30 {
             commits.record(ms(5_000 + 100 * step), 1_000_000 + step);
             assert_eq!(commits.required_index(), Some(1_000_000 + step.saturating_sub(10)), "step {step}");
         }
-        // What it heard before an interruption says nothing.
+        // Samples from before an interruption are discarded.
         commits.record(ms(60_000), 1_000_090);
         assert_eq!(commits.required_index(), Some(1_000_090));
     }

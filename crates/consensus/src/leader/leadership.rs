@@ -1,4 +1,4 @@
-//! Which leader this node knows, and whether the node is in contact with it.
+//! Tracks the current leader, and whether this node is in contact with it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -21,12 +21,12 @@ use crate::types::{LeaderId, LogId, Member, Role, node_number};
 /// How often the age of the last contact is checked.
 const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The leader as this node knows it.
+/// This node's view of the leader.
 pub(crate) struct Leadership {
     pub(super) raft: Raft,
     pub(super) published: Arc<PublishedState>,
     pub(super) network: Arc<Network>,
-    /// After this long without contact, no leader counts as known. It grows with the election timeout.
+    /// After this long without contact, the leader is considered unknown. Proportional to the election timeout.
     contact_timeout: Duration,
     known_leader: KnownLeader,
     commit_history: Mutex<CommitHistory>,
@@ -34,7 +34,7 @@ pub(crate) struct Leadership {
     reported_commit: Mutex<Option<(LeaderId, u64)>>,
     /// Monotonic time of the last message from a leader with a quorum, or 0.
     leader_contact_ms: AtomicU64,
-    /// The number of live [`super::transfer::Held`] guards. Proposals pause while it is above 0.
+    /// The number of live [`super::transfer::ProposalPause`] guards. Proposals pause while it is above 0.
     pub(super) pauses: AtomicUsize,
     /// The term in which this node became the leader through a manual transfer.
     pub(super) manual_transfer_term: Mutex<Option<u64>>,
@@ -42,7 +42,7 @@ pub(crate) struct Leadership {
     pub(crate) commit_latency: Histogram,
 }
 
-/// The leader that a node knows, for those who follow it. It outlasts a change of the node's Raft id.
+/// Publishes the current leader to subscribers. It survives a change of this node's Raft id.
 #[derive(Clone, Default)]
 pub(crate) struct KnownLeader {
     raft_id: watch::Sender<Option<u64>>,
@@ -50,7 +50,7 @@ pub(crate) struct KnownLeader {
 }
 
 impl KnownLeader {
-    /// By the number of its node.
+    /// Subscribes to the leader's node number.
     pub(crate) fn node_number(&self) -> watch::Receiver<Option<u64>> {
         self.node_number.subscribe()
     }
@@ -68,7 +68,8 @@ impl KnownLeader {
     }
 }
 
-/// A leader that no quorum has answered yet. It may have been cut off before.
+/// A leadership that no quorum has acknowledged yet. The leader may have been partitioned before the first
+/// acknowledgement.
 struct UnconfirmedLeader {
     term: u64,
     /// Monotonic time.
@@ -76,7 +77,7 @@ struct UnconfirmedLeader {
 }
 
 impl UnconfirmedLeader {
-    /// How long this node has been one in this term, counted from the first call.
+    /// Returns the time since the first call for this term.
     fn since(state: &mut Option<Self>, term: u64, now: Duration) -> Duration {
         let state = match state {
             Some(state) if state.term == term => state,
@@ -131,17 +132,19 @@ impl Leadership {
         let leader = self.is_in_contact(unconfirmed).then(|| self.current_leader().map(|(leader, _)| leader)).flatten();
         let was_known = self.known_leader.raft_id.borrow().is_some();
         self.known_leader.set(leader);
-        // At the first moment of a contact, openraft may not have read yet what the leader says of its log.
+        // Skip the first sample after contact is established: openraft may not have processed the leader's commit index
+        // yet.
         if was_known && leader.is_some() {
             self.commit_history.lock().record(self.published.clock.monotonic(), self.commit_index());
         }
     }
 
-    /// Whether this node, as the leader, has heard from a quorum lately, or as a follower from its leader.
+    /// Returns whether this node has had recent contact with a quorum if it is the leader, or with the leader
+    /// otherwise.
     fn is_in_contact(&self, unconfirmed: &mut Option<UnconfirmedLeader>) -> bool {
         let contact_timeout = self.network.transport.timing.scaled(self.contact_timeout);
         if let Ok(leader) = self.raft.as_leader() {
-            // In a quorum of one there is no other node to answer, so the last answer ages while the node is idle.
+            // A sole voter receives no responses, so its last quorum acknowledgement would age while it is idle.
             if is_only_voter(&self.raft) {
                 self.network.has_lost_quorum.store(false, Ordering::Relaxed);
                 return true;
@@ -150,7 +153,7 @@ impl Leadership {
             let age = age.unwrap_or_else(|| {
                 UnconfirmedLeader::since(unconfirmed, self.term(), self.published.clock.monotonic())
             });
-            // The followers that still hear from this node are told so, too.
+            // Appends carry this flag to the followers that this node can still reach.
             self.network.has_lost_quorum.store(age > contact_timeout, Ordering::Relaxed);
             return age <= contact_timeout;
         }
@@ -164,12 +167,12 @@ impl Leadership {
         *reported = commit.map(|commit| (leader, commit.index)).max(*reported);
     }
 
-    /// How far this leader says that the log is committed, whether or not this node has those entries.
+    /// Returns the commit index that `leader` has reported, even if this node does not have those entries yet.
     fn reported_commit(&self, leader: LeaderId) -> u64 {
         self.reported_commit.lock().filter(|(reporter, _)| *reporter == leader).map_or(0, |(_, index)| index)
     }
 
-    /// Notes that a leader was heard of just now.
+    /// Records that a message from a leader has just arrived.
     pub(crate) fn record_leader_contact(&self) {
         let now = self.published.clock.monotonic();
         self.published.log_clock.unwritten.record_leader_contact(now);
@@ -177,7 +180,7 @@ impl Leadership {
         self.leader_contact_ms.store(ms, Ordering::Release);
     }
 
-    /// The time since a leader was heard. None for never.
+    /// Returns the time since the last message from a leader, or `None` if there has been none.
     pub(crate) fn since_leader_contact(&self) -> Option<Duration> {
         match self.leader_contact_ms.load(Ordering::Acquire) {
             0 => None,
@@ -185,17 +188,17 @@ impl Leadership {
         }
     }
 
-    /// The Raft id of the leader that this node knows, while it is in contact with it.
+    /// Subscribes to the leader's Raft id. The value is `None` while this node is not in contact with a leader.
     pub(crate) fn known_leader(&self) -> watch::Receiver<Option<u64>> {
         self.known_leader.raft_id.subscribe()
     }
 
-    /// Where commands go: the leader that openraft knows, and what the membership says about it.
+    /// Returns the Raft id and membership record of the leader according to openraft. Commands are sent to that leader.
     pub(crate) fn current_leader(&self) -> Option<(u64, Member)> {
         self.with_current_leader(|leader, member| (leader, member.clone()))
     }
 
-    /// As [`Self::target`], without a copy.
+    /// Like [`Self::current_leader`], but without cloning the member.
     pub(crate) fn with_current_leader<T>(&self, f: impl FnOnce(u64, &Member) -> T) -> Option<T> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -204,19 +207,20 @@ impl Leadership {
         Some(f(leader, member))
     }
 
-    /// The last entry that is known to be committed.
+    /// Returns the highest log index that is known to be committed.
     pub(crate) fn commit_index(&self) -> u64 {
         let leader = self.raft.server_metrics().borrow_watched().vote.leader_id;
         let raft_committed = self.raft.data_metrics().borrow_watched().cluster_committed.map_or(0, |id| id.index);
         raft_committed.max(self.reported_commit(leader))
     }
 
-    /// Entries that are known to be committed and not applied here.
+    /// Returns the number of entries that are known to be committed but not yet applied on this node.
     pub(crate) fn apply_lag(&self) -> u64 {
         self.commit_index().saturating_sub(*self.published.applied.borrow())
     }
 
-    /// The last entry that every node should have by now. None: this node has not heard of any from a leader.
+    /// Returns the log index that a node must have applied to count as caught up, or `None` if no leader has reported a
+    /// commit index yet.
     pub(crate) fn required_index(&self) -> Option<u64> {
         self.commit_history.lock().required_index()
     }
@@ -225,7 +229,7 @@ impl Leadership {
         self.raft.server_metrics().borrow_watched().vote.leader_id.term.election_count()
     }
 
-    /// A leader that no majority follows any more is none for people: it only hopes to be.
+    /// Returns the role to show to operators. A leader that has lost its quorum is reported as a candidate.
     pub(crate) fn role(&self) -> Role {
         let has_quorum = self.known_leader().borrow().is_some();
         match self.raft.server_metrics().borrow_watched().state {
@@ -237,7 +241,7 @@ impl Leadership {
     }
 }
 
-/// Whether the cluster has one voter. For the leader that is itself, and no other node answers it.
+/// Returns whether the cluster has exactly one voter. A leader then forms a quorum by itself.
 pub(crate) fn is_only_voter(raft: &Raft) -> bool {
     let metrics = raft.server_metrics();
     metrics.borrow_watched().membership_config.membership().voter_ids().count() == 1

@@ -1,4 +1,4 @@
-//! What a leader does, and how the other nodes reach and monitor it.
+//! The leader's tasks, and the code with which other nodes reach and monitor the leader.
 //!
 //! Commands go through [`forward`] and [`queue`] to the [`proposer`], and linearizable reads through [`read_index`].
 //! [`leadership`] tracks the current leader. [`failover`], [`transfer`] and [`priority`] replace it.

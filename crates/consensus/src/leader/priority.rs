@@ -1,6 +1,7 @@
 //! Returns leadership to the voter with the highest `leader-priority`.
 //!
-//! Priorities do not affect elections, so a failover is as fast as without them. The leader transfers afterwards.
+//! Priorities do not affect elections, so they do not slow down a failover. The elected leader transfers leadership
+//! afterward.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const DELAY_MIN: Duration = Duration::from_secs(5);
 /// The delay doubles with each transfer, so that a voter that keeps losing leadership rarely interrupts the cluster.
 const DELAY_MAX: Duration = Duration::from_secs(10 * 60);
-/// After this long without a transfer, the delay starts again at [`DELAY_MIN`].
+/// After this long without a transfer, the delay resets to [`DELAY_MIN`].
 const DELAY_RESET: Duration = Duration::from_secs(30 * 60);
 
 impl Leadership {
@@ -51,22 +52,23 @@ pub(crate) async fn run(leadership: Arc<Leadership>, own_priority: u32) {
     }
 }
 
-/// Equal priorities cause no transfer.
+/// Returns the candidate with the highest priority, if that priority is strictly higher than this node's.
 fn preferred_leader(own_priority: u32, candidates: Vec<(u32, RaftId)>) -> Option<RaftId> {
     candidates.into_iter().max().filter(|(priority, _)| *priority > own_priority).map(|(_, id)| id)
 }
 
-/// When the next transfer is allowed. Times are monotonic.
+/// Determines when the next transfer is allowed. Times are monotonic.
 #[derive(Debug, Default)]
 struct TransferSchedule {
-    /// The term that this node leads, and since when.
+    /// The term in which this node is the leader, and when that leadership began.
     leader_since: Option<(u64, Duration)>,
     /// When the last transfer started, and the delay before the next one.
     last_transfer: Option<(Duration, Duration)>,
 }
 
 impl TransferSchedule {
-    /// Since when a voter must have been healthy to get the leadership now. None if it is too early for a transfer.
+    /// Returns the time since which a voter must have been healthy to receive leadership now, or `None` if it is too
+    /// early for a transfer.
     fn healthy_since(&mut self, led_term: Option<u64>, now: Duration) -> Option<Duration> {
         self.leader_since =
             led_term.map(|term| self.leader_since.filter(|(led, _)| *led == term).unwrap_or((term, now)));
@@ -74,7 +76,7 @@ impl TransferSchedule {
         now.checked_sub(self.delay(now)).filter(|since| leading_since <= *since)
     }
 
-    /// A transfer that fails counts, too.
+    /// Records a transfer attempt. Failed attempts also increase the delay.
     fn record_transfer(&mut self, now: Duration) {
         (self.leader_since, self.last_transfer) = (None, Some((now, (self.delay(now) * 2).min(DELAY_MAX))));
     }
@@ -95,7 +97,7 @@ mod tests {
         assert_eq!(preferred_leader(1, vec![(9, 2), (5, 3)]), Some(2));
     }
 
-    /// Seconds from the start of a leadership until its transfer.
+    /// Returns the number of seconds from the start of a leadership until its transfer.
     fn lead_until_transfer(schedule: &mut TransferSchedule, now: &mut Duration) -> u64 {
         let start = *now;
         while schedule.healthy_since(Some(1), *now).is_none() {

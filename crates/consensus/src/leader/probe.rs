@@ -20,12 +20,12 @@ use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
 use crate::types::{RaftId, histogram, node_number};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Independent of the measured round trip: a probe must also succeed when that has just grown.
+/// Independent of the measured round trip, because a probe must still succeed right after the round trip has increased.
 const TIMEOUT: Duration = call_timeout(Duration::from_secs(1), ROUND_TRIP_MAX);
-/// The most requests in one probe: one that may connect, and three that can move the median.
+/// The maximum number of requests per probe: one that may have to connect, and three that can move the median.
 const REQUESTS_MAX: usize = 4;
-/// From this round trip on, the connections for entries and commands are kept open, too. Below it, their keep-alive
-/// pings would cost an idle cluster more than a handshake costs a failover.
+/// At or above this round trip, the connections for appends and forwarded commands are kept open too. Below it, their
+/// keep-alive pings would cost an idle cluster more than a handshake costs a failover.
 const KEEP_OPEN_ROUND_TRIP_MIN: Duration = Duration::from_millis(10);
 
 pub(crate) struct Prober {
@@ -73,11 +73,11 @@ impl Prober {
         }
     }
 
-    /// A slow first response may include a handshake, so it is not a sample. The request is then repeated until the
-    /// round trip agrees with the responses.
+    /// Measures the round trip to a peer. A slow first response may include a handshake, so it is not used as a sample.
+    /// The request is then repeated until a sample agrees with the estimated round trip.
     async fn measure(&self, id: RaftId, address: &str) -> Option<ProbeReport> {
         let links = &self.transport.links;
-        // One connection for all requests, even if a call with a shorter timeout makes the transport replace it.
+        // Use one connection for all requests, even if a call with a shorter timeout makes the transport replace it.
         let client = self.transport.client(address, ConnectionPurpose::Control).ok()?;
         let mut report = None;
         for number in 0..REQUESTS_MAX {
@@ -103,7 +103,8 @@ impl Prober {
         Some(tokio::time::timeout(TIMEOUT, client.identify(request)).await.ok()?.ok()?.into_inner())
     }
 
-    /// None if the response is not from this member. `needed` is the entry that it had to have applied.
+    /// Returns `None` if the response is not from this member. `required_index` is the entry that the member must have
+    /// applied to count as caught up.
     fn build_report(
         &self,
         id: RaftId,
@@ -160,8 +161,8 @@ pub(crate) async fn read_clocks(raft: &Raft, published: &PublishedState, transpo
     join_all(reads).await;
 }
 
-/// The other members and their addresses. During a bootstrap, a join or a restore, also the configured peers that are not
-/// members yet.
+/// Returns the other members and their addresses. During a bootstrap, join or restore, also includes the configured
+/// peers that are not members yet.
 fn probe_targets(raft: &Raft, published: &PublishedState, transport: &Transport) -> Vec<(RaftId, String)> {
     let (book, own) = (&transport.address_book, *raft.node_id());
     let members = membership::members(raft);
@@ -178,7 +179,7 @@ fn probe_targets(raft: &Raft, published: &PublishedState, transport: &Transport)
     peers
 }
 
-/// Records the wall clock in a response, for tokens and terms. `response` is None if the request failed.
+/// Records the peer's wall clock, which is used to derive tokens and terms. `response` is `None` if the request failed.
 fn record_clock(transport: &Transport, id: RaftId, response: Option<&pb::IdentifyResponse>) {
     match response.filter(|response| node_number(response.node_id) == node_number(id) && response.unix_ms > 0) {
         Some(response) => transport.clocks.record(id, response.unix_ms),

@@ -1,8 +1,7 @@
-//! The leader's proposer: it puts commands into log entries, and stamps these with log time.
+//! The leader's proposer, which batches commands into log entries and stamps them with log time.
 //!
-//! Commands that arrive while entries are in flight go into the next entry, and [`pacing`] decides when that is
-//! proposed. Commands of other nodes come in through [`crate::leader::forward`], those of this node through
-//! [`crate::Node::submit`].
+//! Commands that arrive while entries are in flight go into the next entry, and [`pacing`] decides when to propose it.
+//! Commands from other nodes arrive through [`crate::leader::forward`], and local ones through [`crate::Node::submit`].
 
 pub(crate) mod batch;
 mod counters;
@@ -36,26 +35,27 @@ use crate::transport::Transport;
 use crate::types::runtime::spawn;
 use crate::types::{BatchBytes, Callback, histogram, leader_id};
 
-/// The most entries that are proposed and not yet applied.
+/// The maximum number of entries that are proposed but not yet applied.
 const ENTRIES_IN_FLIGHT_MAX: usize = 8;
-/// While anything can end, log time is written at least this often (RULES.md, M48). An entry moves it by 1 s at
-/// most, so this leaves a busy machine some time. Nodes also need it: they count the time of a call from the last entry
-/// that they have applied.
+/// While any deadline is pending, an entry with the log time is written at least this often (RULES.md, M48). One entry
+/// advances log time by at most 1 s, so this leaves some slack for a busy machine. Nodes also depend on it, because
+/// they compute a request's deadline from their last applied entry.
 const TICK_INTERVAL: Duration = Duration::from_millis(750);
-/// After so long without word from a quorum, an entry is written to get some. The heartbeats usually bring it sooner.
+/// After this long without a quorum acknowledgement, an entry is written to obtain one. Heartbeats usually provide one
+/// sooner.
 const QUORUM_CONTACT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The shortest pause when the proposer has something to propose and cannot.
+/// The minimum delay before the proposer retries after it was unable to propose.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 
-/// The pause before the proposer reads the wall clock again, after one that is too wrong to found a cluster by.
+/// The delay before the proposer rereads a wall clock that was too far behind to bootstrap the cluster.
 const CLOCK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After this time without commands, entries without commands end what is due, in larger pieces. Any sooner, they would
-/// come between the entries of callers, and these would have to wait.
+/// After this long without commands, empty entries process the backlog of expirations in larger batches. Any sooner,
+/// they would be interleaved with client entries and delay them.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(5);
 
-/// openraft takes no more entries: the node is about to stop.
+/// openraft no longer accepts entries, so the node is about to stop.
 struct RaftStopped;
 
 pub(crate) struct Proposer {
@@ -66,21 +66,21 @@ pub(crate) struct Proposer {
     identity: Arc<IdentityFile>,
     bootstrap_command: BootstrapCommand,
     proposals: mpsc::Receiver<Proposal>,
-    /// Commands that are taken from the queue and not yet in an entry.
+    /// Commands that were dequeued but are not in an entry yet.
     pending: PendingProposals,
     pacing: Pacing,
     in_flight: Arc<InFlightCounts>,
-    /// The leader id that `in_flight` counts for.
+    /// The leadership that `in_flight` belongs to.
     leader_stamp: Option<LeaderStamp>,
-    /// When the last entry was written, in real time.
+    /// Monotonic time of the last proposed entry.
     last_entry_at: Duration,
-    /// When a quorum was last known to follow, or the last entry was written, in real time.
+    /// Monotonic time of the last quorum acknowledgement or the last proposed entry, whichever is later.
     last_quorum_contact_at: Duration,
-    /// When the last entry with commands was written, in real time.
+    /// Monotonic time of the last proposed entry that contained commands.
     last_commands_at: Duration,
-    /// The leader id under which `Found` was proposed.
+    /// The leader id under which the bootstrap command was proposed.
     bootstrap_proposed_by: Option<LeaderStamp>,
-    /// The real time before which `Found` is not proposed.
+    /// The monotonic time before which the bootstrap command is not proposed.
     bootstrap_not_before: Duration,
     counters: CounterRaiser,
     stop: CancellationToken,
@@ -136,7 +136,7 @@ impl Proposer {
                 }
             }
             let in_flight = Arc::clone(&self.in_flight);
-            // At least a moment: what could not be proposed just now cannot be proposed at once either.
+            // Enforce a minimum delay, because an immediate retry of a failed proposal would fail too.
             let tick_in =
                 if may_propose { self.time_until_tick().map(|wait| wait.max(RETRY_DELAY_MIN)) } else { delay };
             let capacity = self.pending.remaining_capacity();
@@ -162,9 +162,9 @@ impl Proposer {
         self.reject_pending();
     }
 
-    /// Lets all tasks that are ready run first, and takes the commands that they bring. One message can wake many
-    /// callers, and the runtime would run this task right after the first of them. Each entry costs as much as dozens
-    /// of commands. If no other task is ready, this takes no time.
+    /// Yields so that all runnable tasks can run first, then collects the commands that they submitted. One message can
+    /// wake many callers, and the runtime would otherwise run this task right after the first of them. An entry costs
+    /// as much as dozens of commands. If no other task is runnable, this adds no delay.
     async fn collect_ready_proposals(&mut self) {
         tokio::task::yield_now().await;
         while self.pending.remaining_capacity() > 0
@@ -174,19 +174,21 @@ impl Proposer {
         }
     }
 
-    /// The leader id that this node leads under, if it leads. Its clock may not run yet.
+    /// Returns this node's leader id if it is the leader. The leader clock may not have started yet.
     fn current_leader_stamp(&self) -> Option<LeaderStamp> {
-        // These are the metrics that wake this task. `as_leader` reads others, which openraft publishes after these. A
-        // task that asked it on waking could hear of the time before, and then sleep through its leadership.
+        // Use the metrics that wake this task. `as_leader` reads other metrics, which openraft publishes later, so it
+        // could return a stale result on wake-up and this task would sleep through its leadership.
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let vote = &metrics.vote;
-        // A restarted leader has its own vote, committed, and has applied entries of its own. It no longer leads.
+        // Check the server state too: a restarted leader still has its own committed vote and has applied its own
+        // entries, but is no longer the leader.
         let is_leader = metrics.state == ServerState::Leader && vote.committed && vote.leader_id.node_id == metrics.id;
         is_leader.then(|| crate::types::leader_stamp(vote.leader_id))
     }
 
-    /// Notes a change of leadership. The entries of an ended leadership no longer count as in flight.
+    /// Handles a leadership change and returns the current leader id. Entries from an earlier leadership no longer
+    /// count as in flight.
     fn sync_leadership(&mut self) -> Option<LeaderStamp> {
         let leading = self.current_leader_stamp();
         if leading != self.leader_stamp {
@@ -194,7 +196,7 @@ impl Proposer {
             self.in_flight = Arc::default();
             self.published.log_clock.set_leader_term(leading.map(|leader| leader.term));
             let mut clock = self.published.log_clock.leader.lock();
-            // The clock may already run for the next leadership of this node, which the metrics do not show yet.
+            // The clock may already be running for this node's next leadership, which the metrics do not show yet.
             if leading.is_none() && clock.leader() == ended {
                 clock.stop();
             }
@@ -202,7 +204,8 @@ impl Proposer {
         leading
     }
 
-    /// Whether the clock runs under the present leadership, few enough entries are in flight, and none are held back.
+    /// Returns whether proposals are not paused, the clock is running for the current leadership, and another entry may
+    /// be in flight.
     fn can_propose(&self) -> bool {
         if self.leadership.pauses.load(Ordering::Acquire) > 0 {
             return false;
@@ -223,17 +226,18 @@ impl Proposer {
         self.pending.drain().for_each(|proposal| proposal.reply.send(ProposalResult::NotLeader));
     }
 
-    /// Whether `Found` has to be proposed. openraft may refuse it, and nothing else asks for it again. So it is
-    /// proposed until one was applied; only the first one counts.
+    /// Returns whether the bootstrap command must be proposed. openraft may reject it and nothing else retries it, so
+    /// it is proposed until one copy is applied. Only the first copy has any effect.
     fn needs_bootstrap(&self) -> bool {
         let is_in_flight =
             self.bootstrap_proposed_by == self.leader_stamp && self.in_flight.entries.load(Ordering::Acquire) > 0;
         !is_in_flight && self.published.state.read().cluster().is_none()
     }
 
-    /// Lets the clock go on without an entry while a quorum answers the heartbeats.
+    /// Lets the leader clock advance without an entry while a quorum acknowledges heartbeats.
     ///
-    /// Not while an entry is in flight: a quorum whose disks hang still answers, and nobody can renew a lease meanwhile.
+    /// Does nothing while an entry is in flight: a quorum with stalled disks still responds to heartbeats, but clients
+    /// cannot renew their leases during the stall.
     fn update_quorum_contact(&mut self, monotonic: Duration) {
         if monotonic < self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL
             || self.in_flight.entries.load(Ordering::Acquire) > 0
@@ -250,7 +254,7 @@ impl Proposer {
         }
     }
 
-    /// The time until an entry has to be written for the sake of the clock alone. None while nothing can end.
+    /// Returns the time until an entry must be written just to advance log time, or `None` if no deadline is pending.
     fn time_until_tick(&mut self) -> Option<Duration> {
         let monotonic = self.published.clock.monotonic();
         if self.needs_bootstrap() {
@@ -264,15 +268,16 @@ impl Proposer {
             .min(self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL)
             .saturating_sub(monotonic);
         let mut due = self.published.log_clock.leader.lock().time_until_past(deadline, monotonic)?;
-        // The last entry left some of what was due. While commands come, their entries end the rest, a little each.
+        // The last entry did not process all expirations that were due. While commands keep arriving, each of their
+        // entries processes some of the rest.
         if deadline < self.published.now() {
             due = (self.last_commands_at + IDLE_THRESHOLD).saturating_sub(monotonic);
         }
-        // An entry in flight may take care of the deadline, so no second one is written for it.
+        // An entry in flight may already cover the deadline, so do not write a second one for it.
         if due.is_zero() && self.in_flight.entries.load(Ordering::Acquire) > 0 {
             Some(idle)
         } else {
-            // What openraft refused a moment ago it refuses now, too.
+            // If openraft has just rejected an entry, it would reject an immediate retry too.
             Some(idle.min(due.max((self.last_entry_at + RETRY_DELAY_MIN).saturating_sub(monotonic))))
         }
     }
@@ -281,7 +286,7 @@ impl Proposer {
         self.time_until_tick().is_some_and(|wait| wait.is_zero())
     }
 
-    /// The command that founds the cluster. None while the cluster cannot be founded.
+    /// Encodes the bootstrap command. Returns `None` if the cluster cannot be bootstrapped yet.
     fn encode_bootstrap(&mut self) -> Option<Bytes> {
         let cluster = self.identity.get().cluster?;
         let unix = self.transport.clocks.median_or_own();
@@ -296,14 +301,14 @@ impl Proposer {
         Some(codec::encode_command(&Command { principal: None, not_after: None, operation }))
     }
 
-    /// The highest format level that all founding members support.
+    /// Returns the highest format level that all initial members support.
     fn bootstrap_level(&self) -> u32 {
         let membership = membership::latest(&self.raft);
         membership.nodes().map(|(_, member)| member.level_max).fold(self.published.level_guard.level_max(), u32::min)
     }
 
-    /// Proposes one entry: the founding, waiting commands, or nothing but the time. Returns false if there is nothing
-    /// to propose now.
+    /// Proposes one entry, which contains the bootstrap command, pending commands, or only the log time. Returns false
+    /// if there is nothing to propose now.
     async fn propose_entry(&mut self) -> Result<bool, RaftStopped> {
         let needs_bootstrap = self.needs_bootstrap();
         if needs_bootstrap {
@@ -320,20 +325,20 @@ impl Proposer {
                 ProposalBatch { commands: vec![bootstrap], ..ProposalBatch::default() }
             }
             None if needs_bootstrap && self.pending.is_empty() => return Ok(false),
-            // Before the founding, commands are refused when they are applied.
+            // Commands that precede the bootstrap command are rejected when they are applied.
             None => {
                 let published = &self.published;
                 let close_cost = |command: &Bytes| {
                     codec::lease_closed_by(command).map_or(0, |lease| published.state.read().close_lease_cost(lease))
                 };
-                // One such entry at a time: a command that comes meanwhile waits for one at most.
+                // Allow only one expensive entry in flight, so that a new command waits behind at most one.
                 let allow_expensive = self.in_flight.expensive_entries.load(Ordering::Acquire) == 0;
                 self.pending.reject_overdue(published.now());
                 self.pending.take_batch(allow_expensive, close_cost)
             }
         };
         if commands.is_empty() && !self.pending.is_empty() && !self.is_tick_due() {
-            // All waiting commands have to wait for an entry that is in flight.
+            // All pending commands are postponed until an entry in flight completes.
             return Ok(false);
         }
         let has_deadline = self.published.earliest_deadline().is_some();
@@ -371,7 +376,8 @@ impl Proposer {
         in_flight.entries.fetch_add(1, Ordering::AcqRel);
         in_flight.commands.fetch_add(commands.len(), Ordering::AcqRel);
         in_flight.expensive_entries.fetch_add(is_expensive.into(), Ordering::AcqRel);
-        // If openraft stops, it drops this without calling it. Then the entry is no longer in flight either.
+        // If openraft stops, it drops the callback without calling it. Dropping `entry` then updates the in-flight
+        // counts.
         let (proposed_at, leadership) = (histogram::now(), Arc::clone(&self.leadership));
         let (commands, replies) = (commands.len(), Mutex::new(replies));
         let entry = EntryInFlight { in_flight, commands, is_expensive, replies, proposed_at, leadership };

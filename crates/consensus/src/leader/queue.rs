@@ -1,4 +1,4 @@
-//! The queue of the proposer: commands on their way into the log, and the callers that hear what becomes of them.
+//! The proposer's input queue, and the channels that return each command's result to its caller.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,40 +7,38 @@ use bytes::Bytes;
 use leasehold_state_machine::Outcome;
 use tokio::sync::{mpsc, oneshot};
 
-/// The most commands that wait for an entry. Further ones are refused as busy.
+/// The maximum number of queued commands. Additional commands are rejected as busy.
 pub(crate) const PENDING_MAX: usize = 65_536;
-/// The most bytes of one encoded command.
+/// The maximum size of one encoded command.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 
-/// What became of one proposed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ProposalResult {
-    /// Applied.
     Applied(Outcome),
-    /// This node does not lead. The command is in no log.
+    /// This node is not the leader. The command was not proposed.
     NotLeader,
-    /// Too many commands wait. The command is in no log.
+    /// Too many commands are pending. The command was not proposed.
     Busy,
-    /// The command needs a higher format level than the leader has applied. It is in no log.
+    /// The command requires a higher format level than the leader has applied. It was not proposed.
     LevelTooLow,
-    /// The command was proposed, and then the leadership was lost. It may be applied or not.
+    /// Leadership was lost after the command was proposed. It may or may not be applied.
     Unknown,
 }
 
-/// Where the fate of a command is reported.
+/// The destination for a command's result.
 pub(crate) enum Reply {
-    /// A call on this node.
+    /// A single request on this node.
     Local(oneshot::Sender<ProposalResult>),
-    /// A caller on this node that has many commands under way.
+    /// A caller on this node that has many commands in flight.
     Pipelined(ResultSender),
     /// The stream on which a follower forwarded the command, and the id of the command on that stream.
     Forwarded { id: u64, to: mpsc::UnboundedSender<(u64, ProposalResult)> },
 }
 
-/// The channel on which one caller hears the fates of its commands.
+/// The channel on which one caller receives the results of its commands.
 pub(crate) struct ResultChannel {
     sender: mpsc::UnboundedSender<(u64, ProposalResult)>,
-    /// The caller no longer needs any command below this number.
+    /// The caller no longer needs any command with a sequence number below this.
     pub(crate) done_below: AtomicU64,
 }
 
@@ -51,7 +49,7 @@ impl ResultChannel {
     }
 }
 
-/// Reports the fate of one command to its caller. If this is dropped before, the fate is reported as unknown.
+/// Sends one command's result to its caller. Sends `Unknown` if it is dropped first.
 pub(crate) struct ResultSender {
     sequence: u64,
     channel: Option<Arc<ResultChannel>>,
@@ -64,7 +62,7 @@ impl ResultSender {
 
     fn send(&mut self, result: ProposalResult) {
         if let Some(channel) = self.channel.take() {
-            // A caller that went away does not want to know.
+            // The caller may no longer be waiting.
             let _ = channel.sender.send((self.sequence, result));
         }
     }
@@ -83,13 +81,13 @@ impl Drop for ResultSender {
 }
 
 impl Reply {
-    /// For what the leader proposes on its own.
+    /// Returns a reply that discards the result, for commands that the leader proposes itself.
     pub(crate) fn discard() -> Self {
         Self::Local(oneshot::channel().0)
     }
 
     pub(crate) fn send(self, result: ProposalResult) {
-        // A caller that went away does not want to know.
+        // Ignore send errors: the caller may no longer be waiting.
         match self {
             Self::Local(reply) => drop(reply.send(result)),
             Self::Pipelined(mut sender) => sender.send(result),
@@ -97,7 +95,7 @@ impl Reply {
         }
     }
 
-    /// Whether the caller has gone away. Then the command may be dropped unsent.
+    /// Returns whether the caller has stopped waiting, in which case the command can be dropped without being sent.
     pub(crate) fn is_closed(&self) -> bool {
         match self {
             Self::Local(reply) => reply.is_closed(),
@@ -107,26 +105,26 @@ impl Reply {
     }
 }
 
-/// One command on its way into the log.
+/// A command to propose, and the destination for its result.
 pub(crate) struct Proposal {
     pub(crate) command: Bytes,
     pub(crate) reply: Reply,
 }
 
-/// The end of the queue where commands are put in. Cheap to clone.
+/// The sending end of the proposer's queue. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ProposerHandle {
     proposals: mpsc::Sender<Proposal>,
 }
 
 impl ProposerHandle {
-    /// Makes a queue. Returns both ends of it: the one for commands, and the one for the proposer.
+    /// Creates a queue. Returns the handle and the proposer's receiving end.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Proposal>) {
         let (proposals, receiver) = mpsc::channel(PENDING_MAX);
         (Self { proposals }, receiver)
     }
 
-    /// Queues a command. Reports at once that this node is busy if the queue is full.
+    /// Queues a command. If the queue is full, replies with `Busy` immediately.
     pub(crate) fn propose(&self, proposal: Proposal) {
         match self.proposals.try_send(proposal) {
             Ok(()) => {}

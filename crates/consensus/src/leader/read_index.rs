@@ -1,6 +1,7 @@
-//! Linearizable reads: which log index must be applied before a read that begins now.
+//! Linearizable reads: determines the log index that must be applied before a read can proceed.
 //!
-//! Reads that arrive while a round is under way share the next round. No read joins a round that began before it.
+//! Reads that arrive while a round is in progress share the next round. A read never joins a round that started before
+//! it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,23 +21,23 @@ use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::runtime::spawn;
 
-/// On a fast network, a round that takes longer than this has failed.
+/// The timeout for one round on a fast network.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The pause after a round that has failed.
+/// The delay after a failed round.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a leader confirmed for a read.
+/// The leader's confirmation of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadPoint {
     /// The log index that must be applied before the read.
     pub(crate) index: u64,
-    /// The time that the leader's clock would stamp into an entry now. None if the clock does not run, or the leader
-    /// did not tell it.
+    /// The log time that the leader would stamp on an entry now. `None` if its clock is not running or it did not
+    /// report the time.
     pub(crate) clock: Option<LogTime>,
 }
 
-/// Asks for read indexes. Cheap to clone.
+/// A handle for requesting read indexes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     waiters: mpsc::Sender<oneshot::Sender<Option<ReadPoint>>>,
@@ -63,7 +64,7 @@ impl ReadIndex {
                 let result = tokio::time::timeout(transport.timing.call_timeout(ROUND_TIMEOUT), request).await;
                 let point = result.ok().flatten();
                 for waiter in round.drain(..) {
-                    // A reader may have gone away.
+                    // The reader may have been canceled.
                     let _ = waiter.send(point);
                 }
             }
@@ -75,7 +76,7 @@ impl ReadIndex {
         self.request_count.load(Ordering::Relaxed)
     }
 
-    /// What must be applied before a read that begins now. None if no leader confirmed it.
+    /// Returns the read point for a read that starts now, or `None` if no leader confirmed one.
     pub(crate) async fn get(&self) -> Option<ReadPoint> {
         self.request_count.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
@@ -84,7 +85,8 @@ impl ReadIndex {
     }
 }
 
-/// Returns once this node has applied what a read that begins now must see. `ask` asks for its point.
+/// Waits until this node has applied everything that a read starting now must observe. `request_point` requests a read
+/// point from the leader.
 pub(crate) async fn wait_for_barrier<A>(
     request_point: impl Fn() -> A,
     mut leader: watch::Receiver<Option<u64>>,
@@ -103,7 +105,8 @@ where
             biased;
             // The senders live as long as the node.
             _ = applied.wait_for(|applied| *applied >= point.index) => return point.clock,
-            // The entry need not be committed. The next leader may replace it, and its log may end before that index.
+            // The entry at the read index may be uncommitted. The next leader may discard it and have a shorter log, so
+            // request a new read point.
             _ = leader.changed() => {}
         }
     }
@@ -127,17 +130,18 @@ async fn request_read_point(
     Some(ReadPoint { index: response.index?, clock: response.clock_ms.map(LogTime) })
 }
 
-/// The read index of this node as the leader. A quorum confirms the leadership after this call began.
+/// Computes a read point on the leader, after a quorum has confirmed its leadership during this call.
 pub(crate) async fn confirm_as_leader(
     raft: &Raft,
     published: &PublishedState,
     quorum: &QuorumChecker,
 ) -> Option<ReadPoint> {
-    // If this node begins to lead after this line, the index is right, but the quorum does not confirm this vote.
+    // If this node starts a new leadership after this line, the index is still correct, but the quorum will not confirm
+    // this vote.
     let vote = quorum.own_vote().await?;
-    // openraft gives only the index here, so any answer within the lease will do. This comes first: it fails on a
-    // leader that has lost its quorum. Such a leader must not send the heartbeats below, or its followers would elect
-    // no other.
+    // Only the index is needed from openraft, so any acknowledgement within the leader lease is sufficient. This must
+    // come first because it fails on a leader that has lost its quorum. Such a leader must not send the heartbeats
+    // below, which would keep its followers from electing a new leader.
     let linearizer = raft.get_read_linearizer(LinearizerOption::new(None, true)).await.ok()?;
     if !quorum.confirm_leadership(vote).await {
         return None;

@@ -1,5 +1,5 @@
-//! Hands the leadership over: before a node stops, so that the others need not find out that their leader is gone, or
-//! because an operator asks for it or removes the leader.
+//! Leadership transfer. A leader transfers before it shuts down, so that the other nodes do not have to detect its
+//! absence. It also transfers when an operator requests it or removes the leader.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -12,11 +12,12 @@ use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::types::{RaftId, node_number};
 
-/// How long an election takes on a busy machine and a fast network. If it takes longer, the node stops all the same.
+/// Long enough for an election on a busy machine and a fast network. After this timeout, the node shuts down anyway.
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long new entries are held back while the next leader takes those before them.
+/// How long proposals are paused while the successor catches up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-/// If the next leader is not elected, the others elect one after an election time-out or two.
+/// How long to wait for a new leader. If the successor is not elected, the other nodes elect a leader within one or two
+/// election timeouts.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What caused a transfer.
@@ -28,7 +29,8 @@ pub(crate) enum TransferInitiator {
     Node,
 }
 
-/// Returns once another node leads, or after [`SHUTDOWN_TRANSFER_TIMEOUT`]. Does nothing on a node that does not lead.
+/// Returns once another node is the leader, or after [`SHUTDOWN_TRANSFER_TIMEOUT`]. Does nothing if this node is not
+/// the leader.
 pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     let Some(successor) = best_successor(&leadership.raft) else { return };
     let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
@@ -41,10 +43,11 @@ pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     }
 }
 
-/// Makes `to` the leader if this node leads, or the best follower. Returns who leads then, if that is known.
+/// Transfers leadership to `to`, or by default to the best follower, if this node is the leader. Returns the leader
+/// afterward, if known.
 ///
-/// A leader that transfers its leadership takes no entries until there is another one. So first it holds new entries
-/// back, until the successor has everything. If that takes too long, this node goes on leading.
+/// Once a transfer has started, openraft accepts no entries until there is a new leader. This function therefore first
+/// pauses proposals until the successor has the whole log. If that takes too long, this node remains the leader.
 pub(crate) async fn transfer_leadership(
     leadership: &Leadership,
     to: Option<RaftId>,
@@ -73,7 +76,7 @@ pub(crate) async fn transfer_leadership(
     raft.server_metrics().borrow_watched().current_leader
 }
 
-/// New entries are held back while this lives.
+/// A guard that pauses proposals until it is dropped.
 pub(crate) struct ProposalPause<'a>(&'a Leadership);
 
 impl<'a> ProposalPause<'a> {
@@ -90,7 +93,7 @@ impl Drop for ProposalPause<'_> {
     }
 }
 
-/// Returns once this leader has applied its whole log, and `successor` has all of it.
+/// Waits until this leader has applied its whole log and `successor` has replicated all of it.
 async fn wait_until_caught_up(raft: &Raft, successor: RaftId) {
     let mut changes = raft.metrics();
     loop {
@@ -109,7 +112,7 @@ async fn wait_until_caught_up(raft: &Raft, successor: RaftId) {
     }
 }
 
-/// Returns once another node leads.
+/// Starts the transfer and waits until another node is the leader.
 async fn trigger_and_wait(leadership: &Leadership, successor: RaftId, initiator: TransferInitiator) {
     leadership.network.is_manual_transfer.store(initiator == TransferInitiator::Operator, Ordering::Release);
     let raft = &leadership.raft;
@@ -125,7 +128,7 @@ async fn trigger_and_wait(leadership: &Leadership, successor: RaftId, initiator:
     }
 }
 
-/// The other voter that has most of the log. None if this node does not lead.
+/// Returns the other voter with the highest match index, or `None` if this node is not the leader.
 fn best_successor(raft: &Raft) -> Option<RaftId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();

@@ -1,4 +1,4 @@
-//! How much of the disk a node takes, and what is left.
+//! Measures a node's disk usage and free space.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,21 +11,22 @@ use rustix::fs::statvfs;
 use super::RaftInstance;
 use crate::types::runtime::spawn_blocking;
 
-/// How long a caller waits for the disk. After that it gets what the last look found.
+/// How long a caller waits for a new sample before it gets the previous one.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What one look at the data folder found.
+/// One sample of the data directory's disk usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// Size of the file system, and what is free for this node. None: it does not say.
+    /// The size of the file system and the bytes available to this node. `None` if the file system does not report
+    /// them.
     pub size_and_free: Option<(u64, u64)>,
-    /// Length of all files of the log, with those that are kept for later entries.
+    /// The total size of the log files, including spare files for future entries.
     pub log_bytes: u64,
-    /// Time since the newest snapshot was written. None: there is none.
+    /// The time since the newest snapshot was written. `None` if there is no snapshot.
     pub snapshot_age: Option<Duration>,
 }
 
-/// Looks at the disk, one look at a time. A disk that hangs would otherwise hold a thread for each question.
+/// Allows only one sample at a time. Otherwise a hung disk would block one thread per request.
 #[derive(Clone, Default)]
 pub(super) struct DiskSampler {
     is_sampling: Arc<AtomicBool>,
@@ -33,7 +34,7 @@ pub(super) struct DiskSampler {
 }
 
 impl RaftInstance {
-    /// What the last look at the disk found. Begins another one first, and waits for it briefly.
+    /// Starts a new sample unless one is in progress, waits briefly for it, and returns the latest completed sample.
     pub(super) async fn disk_usage(&self) -> Option<DiskUsage> {
         let DiskSampler { is_sampling, last_sample } = &self.disk;
         if !is_sampling.swap(true, Ordering::AcqRel) {
@@ -47,7 +48,7 @@ impl RaftInstance {
                 *last_sample.lock() = Some(DiskUsage { size_and_free, log_bytes: dir_size(&log), snapshot_age });
                 is_sampling.store(false, Ordering::Release);
             });
-            // Late or not, the caller gets what is known.
+            // On timeout, the caller gets the previous sample.
             let _result = tokio::time::timeout(SAMPLE_TIMEOUT, sampling).await;
         }
         *last_sample.lock()
@@ -64,7 +65,7 @@ fn file_age(path: &Path, unix: Duration) -> Option<Duration> {
     Some(unix.saturating_sub(written.duration_since(UNIX_EPOCH).ok()?))
 }
 
-/// Length of the files in a folder. A file that goes meanwhile does not count.
+/// Returns the total size of the files in a directory. Skips files that are deleted concurrently.
 fn dir_size(dir: &Path) -> u64 {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()

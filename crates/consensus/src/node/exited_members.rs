@@ -1,4 +1,4 @@
-//! Members whose process has ended.
+//! Finds members whose process has exited.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use crate::raft::membership;
 use crate::types::node_number;
 
 impl Node {
-    /// The other members whose hosts refuse connections, because no process listens there any more. A member that is
-    /// only silent is not among them, nor is a node that joins again with another data folder.
+    /// Returns the other nodes whose hosts refuse connections because no process is listening anymore. Excludes nodes
+    /// that are merely unresponsive, and nodes that are rejoining with a new data directory.
     pub async fn exited_members(&self) -> Vec<u64> {
         let members: Vec<u64> = membership::latest(&self.instance().raft).nodes().map(|(id, _)| *id).collect();
         let book = &self.instance.transport.address_book;
         let probes = members.into_iter().filter(|id| node_number(*id) != self.id()).map(|id| async move {
-            // Where it never answered, a refusal says nothing.
+            // A refused connection proves nothing unless the member has responded at that address before.
             let refused = match book.verified_address(id) {
                 Some(address) => self.instance.transport.is_connection_refused(&address, 1).await,
                 None => false,

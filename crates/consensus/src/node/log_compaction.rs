@@ -1,9 +1,9 @@
-//! How long the log may become.
+//! Log compaction by size.
 //!
-//! Whoever joins, or was away, is sent the newest snapshot and applies the log behind it. openraft counts entries, and
-//! one entry holds anything from nothing to some thousand commands. So a log of few entries may take minutes to apply.
-//! Bytes tell much better how long that takes. A snapshot costs as much as the tables hold, however. So what the log may
-//! take grows with them: then snapshots write less than the log does.
+//! A node that joins or was offline receives the newest snapshot and replays the log after it. openraft compacts by
+//! entry count, but an entry holds anywhere from zero to thousands of commands, so even a log with few entries can take
+//! minutes to replay. Size in bytes predicts replay time much better. The cost of a snapshot is proportional to the
+//! size of the state, so the log's size limit grows with the state. This keeps snapshot writes below log writes.
 
 use std::time::Duration;
 
@@ -17,18 +17,18 @@ use crate::types::TypeConfig;
 
 /// How often the size of the log is checked.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The log may take so many times what the tables hold. A snapshot makes it half as long, so snapshots write half as
-/// much as the log, at most.
+/// The log may grow to this multiple of the state's size. Each compaction halves the log, so snapshots write at most
+/// half as many bytes as the log does.
 const LOG_TO_STATE_RATIO: u64 = 4;
-/// The longest time to wait for the snapshot that allows the log to be shortened.
+/// How long to wait for the snapshot that allows the log to be purged.
 const SNAPSHOT_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// While new entries are slowed, none is written for so long, and then they are for as long. That is no harm to a
+/// While writes are throttled, proposals alternately pause and run for this long. The pause is too short to endanger a
 /// lease.
 const THROTTLE_PAUSE: Duration = Duration::from_millis(50);
 
 impl RaftInstance {
-    /// Keeps the log short enough to be applied soon, and from taking too much of the disk. All nodes have the same log:
-    /// their disks would be full at the same entry.
+    /// Keeps the log short enough to replay quickly, and limits its disk usage. All nodes have the same log, so their
+    /// disks would fill up at the same entry.
     pub(super) async fn run_log_compaction(&self) {
         let disk_max = self.options.tuning.log_bytes_max;
         loop {
@@ -40,13 +40,13 @@ impl RaftInstance {
                 self.replace_oversized_snapshot(bytes_max).await;
                 continue;
             };
-            // For the sake of a peer that lags, the log may take twice as much of the disk.
+            // To let a lagging peer catch up, the log may grow to twice its disk limit.
             if let Some(excess) = self.log.purge_point_for_size(disk_max.saturating_mul(2)) {
                 self.snapshots.transfers.set_retain_from(excess);
             }
             let covered = |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|last| last.index >= excess);
-            // The triggers fail only once openraft has stopped. The wait fails if the snapshot takes too long; then the
-            // next round tries again.
+            // The triggers fail only if openraft has stopped. The wait fails if the snapshot takes too long, in which
+            // case the next iteration retries.
             let is_covered = covered(&self.raft.metrics().borrow_watched());
             if !is_covered {
                 let _ = self.raft.trigger().snapshot().await;
@@ -57,7 +57,8 @@ impl RaftInstance {
         }
     }
 
-    /// Writes a snapshot if most of the newest one is of rows that have gone since. Other nodes would be sent all of it.
+    /// Writes a new snapshot if the newest one consists mostly of rows that have since been deleted. Otherwise peers
+    /// would be sent all of those rows.
     async fn replace_oversized_snapshot(&self, bytes_max: u64) {
         let bytes = self.snapshots.newest.lock().as_ref().map_or(0, |newest| newest.bytes);
         if bytes > bytes_max {
@@ -65,8 +66,8 @@ impl RaftInstance {
         }
     }
 
-    /// Waits until the log is looked at again. If it has become long for a peer that does not catch up, new entries are
-    /// slowed meanwhile. Otherwise that peer would need one snapshot after the other.
+    /// Waits until the next check of the log. If the log has grown long because a peer is not catching up, throttles
+    /// proposals in the meantime. Otherwise that peer would need one snapshot after another.
     async fn throttle_until_next_check(&self, is_long: bool) {
         if !is_long || !self.snapshots.transfers.has_repeated_transfer() {
             return tokio::time::sleep(LOG_CHECK_INTERVAL).await;
@@ -81,7 +82,7 @@ impl RaftInstance {
     }
 }
 
-/// How long the log may be, and how large a snapshot, when the tables hold so many bytes.
+/// Returns the size limit for the log and for a snapshot, given the size of the state.
 fn replay_bytes_max(tuning: &Tuning, state_bytes: u64) -> u64 {
     tuning.replay_bytes.max(LOG_TO_STATE_RATIO * state_bytes)
 }
@@ -110,7 +111,7 @@ mod tests {
         LeaseId(number << 64 | 1)
     }
 
-    /// An entry of more than a KiB.
+    /// Writes an entry of more than 1 KiB.
     async fn open(node: &Node, number: u128) {
         let (namespace, owner, metadata) = ("default".to_owned(), "o".to_owned(), "m".repeat(1_024));
         let open = OpenSession { session: session(number), namespace, ttl_ms: 60_000, owner, metadata };
@@ -138,7 +139,7 @@ mod tests {
         assert!((50..900).contains(&kept), "the last {kept} are kept, for those who lag a little");
     }
 
-    /// All nodes have the same log: their disks would be full at the same entry.
+    /// All nodes have the same log, so their disks would fill up at the same entry.
     #[tokio::test]
     async fn log_is_compacted_when_it_exceeds_byte_limit() {
         let dir = TempDir::new().unwrap();
@@ -150,7 +151,7 @@ mod tests {
         node.shutdown().await;
     }
 
-    /// A node that lost its data would have to apply all of it, to end up with next to nothing.
+    /// A node that lost its data would have to replay the whole log, only to end up with an almost empty state.
     #[tokio::test]
     async fn log_is_compacted_when_much_larger_than_state() {
         let dir = TempDir::new().unwrap();
@@ -173,7 +174,7 @@ mod tests {
         node.instance.raft.trigger().snapshot().await.unwrap();
         let bytes = || node.instance.snapshots.newest.lock().as_ref().map_or(0, |newest| newest.bytes);
         eventually("there is a snapshot of all sessions", || bytes() > 300 << 10).await;
-        // From here on the log gives no reason for another one.
+        // Purge the log, so that its size does not trigger another snapshot.
         node.instance.raft.trigger().purge_log(node.instance.log.last().unwrap().index).await.unwrap();
         eventually("the log is short", || node.instance.log.purge_point_for_size(128 << 10).is_none()).await;
         for number in 1..=300 {
@@ -188,7 +189,7 @@ mod tests {
         let (small, mib) = (Tuning::default(), 1 << 20);
         assert_eq!(super::replay_bytes_max(&small, 0), small.replay_bytes);
         for state_bytes in [100 * mib, 400 * mib, 4_000 * mib] {
-            // A snapshot takes the place of half of this.
+            // Each snapshot replaces half of the log.
             assert!(super::replay_bytes_max(&small, state_bytes) / 2 >= 2 * state_bytes);
         }
     }

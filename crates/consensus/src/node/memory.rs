@@ -1,11 +1,12 @@
-//! Whether the cluster has memory for more locks (`peers::memory` says how nodes tell each other).
+//! Determines whether the cluster has enough memory for more locks. `raft::memory` describes how nodes exchange this
+//! status.
 
 use super::{Node, RaftInstance};
 use crate::types::{Role, node_number};
 
 impl Node {
-    /// Tells the cluster whether the memory of this node is full. Returns a voter that has no memory for more locks, by
-    /// its number, if one is known. Call this often: the leader looks at its followers only here.
+    /// Publishes whether this node is out of memory. Returns the node number of a voter that has no memory for more
+    /// locks, if any is known. Call this frequently: the leader checks its followers only here.
     pub fn sync_memory_status(&self, is_full: bool) -> Option<u64> {
         let instance = self.instance();
         let memory = &instance.network.memory;
@@ -13,14 +14,15 @@ impl Node {
         if instance.leadership.role() == Role::Leader {
             memory.set_out_of_memory_voter(instance.find_out_of_memory_voter().unwrap_or(0));
         }
-        // What an earlier leader told may have changed since.
+        // Without a leader, the status reported by the previous leader may be stale.
         let has_leader = instance.known_leader.node_number().borrow().is_some();
         Some(memory.out_of_memory_voter()).filter(|number| has_leader && *number != 0)
     }
 }
 
 impl RaftInstance {
-    /// As the leader knows it. A voter that is silent does not count: it must not keep others from their locks.
+    /// Returns a voter that is out of memory, from the leader's view. Unresponsive voters are ignored, so that they
+    /// cannot block new locks.
     fn find_out_of_memory_voter(&self) -> Option<u64> {
         let peers = self.network.peer_stats.peers();
         let contact_timeout = self.options.tuning.election_max * 2;

@@ -1,5 +1,4 @@
-//! What the metrics tell of a node. All of it is looked up when somebody asks. That takes the same time for any number
-//! of locks.
+//! A node's metrics. All values are collected on demand, in time that is independent of the number of locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,49 +14,47 @@ use crate::transport::links::Measurements;
 use crate::types::histogram::HistogramSnapshot;
 use crate::types::{RaftId, Role, node_number};
 
-/// One look at a node.
+/// A point-in-time sample of a node's metrics.
 #[derive(Debug, Clone)]
 pub struct NodeMetrics {
     /// Whether the node is in contact with a leader, or is the leader itself.
     pub has_leader: bool,
-    /// Whether it is that leader.
     pub is_leader: bool,
-    /// Its Raft term.
+    /// The current Raft term.
     pub term: u64,
-    /// Nodes that vote.
+    /// The number of voting nodes.
     pub voters: usize,
-    /// How many more voters may fail before nothing is committed any more. Only a leader knows it.
+    /// How many more voters can fail without losing quorum. `None` unless this node is the leader.
     pub failures_tolerated: Option<usize>,
     /// Index of the last applied entry.
     pub applied: u64,
-    /// Entries that are known to be committed and not applied here.
+    /// The number of entries that are known to be committed but not yet applied on this node.
     pub apply_lag: u64,
-    /// The format level in force.
+    /// The current format level.
     pub level: u32,
     /// The highest format level that this node supports.
     pub level_max: u32,
-    /// What is in the tables.
+    /// The sizes of the state's contents.
     pub sizes: TableSizes,
-    /// What the entries did that this node has committed as the leader.
+    /// Statistics on the entries that this node has committed as the leader.
     pub stats: ApplyStats,
-    /// Time that this node, as the leader, left out of log time.
+    /// The total time that this node, as the leader, excluded from log time.
     pub log_time_dropped: Duration,
-    /// How its tables compare with those of others.
+    /// The results of comparing state hashes with the other members.
     pub divergence_stats: DivergenceStats,
-    /// Writes of the log.
     pub log_sync_latency: HistogramSnapshot,
-    /// From the proposal of an entry until this node, as the leader, has applied it.
+    /// The time from proposing an entry until this node, as the leader, has applied it.
     pub commit_latency: HistogramSnapshot,
-    /// Heartbeats that this node, as the leader, has sent, until their answers. By the number of the peer.
+    /// The round-trip time of the heartbeats that this node has sent as the leader, by the peer's node number.
     pub heartbeat_latency: BTreeMap<u64, HistogramSnapshot>,
     /// Round trips and clock skew.
     pub measurements: Measurements,
-    /// None until the disk has answered once.
+    /// `None` until the first disk sample has completed.
     pub disk: Option<DiskUsage>,
 }
 
 impl Node {
-    /// Looks at everything that the metrics tell. Waits for the disk, but only briefly.
+    /// Collects all metrics. Waits only briefly for the disk sample.
     pub async fn metrics(&self) -> NodeMetrics {
         let instance = self.instance();
         let disk = instance.disk_usage().await;
@@ -90,13 +87,13 @@ impl Node {
 }
 
 impl RaftInstance {
-    /// The Raft ids of the voters. While the membership changes there are two sets, and each entry needs a majority of
-    /// both.
+    /// Returns the Raft ids of the voters. During a membership change there are two sets, and each entry needs a
+    /// majority of both.
     pub(super) fn voter_sets(&self) -> Vec<BTreeSet<RaftId>> {
         membership::latest(&self.raft).get_joint_config().clone()
     }
 
-    /// None if this node does not lead.
+    /// Returns `None` if this node is not the leader.
     fn failures_tolerated(&self) -> Option<usize> {
         if self.leadership.role() != Role::Leader {
             return None;
@@ -116,7 +113,7 @@ impl RaftInstance {
     }
 }
 
-/// How many of the voters that serve are more than a majority needs.
+/// Returns the number of healthy voters in excess of a majority.
 fn spare_voters(voters: usize, healthy: usize) -> usize {
     healthy.saturating_sub(voters / 2 + 1)
 }

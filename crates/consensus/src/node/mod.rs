@@ -1,4 +1,5 @@
-//! The handle that a frontend holds. This layer assembles the others, runs their tasks, and serves the peers.
+//! The `Node` handle that the APIs use. This layer assembles the other layers, runs their tasks, and serves peer
+//! requests.
 
 mod disk;
 mod exited_members;
@@ -69,17 +70,18 @@ use crate::transport::Transport;
 use crate::types::clock::deadline_after;
 use crate::types::{Member, ReadError, StopReason, node_number};
 
-/// The pause between two attempts to reach a leader.
+/// The delay between attempts to reach a leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A handle to one node of the group. Cheap to clone. To drop it does not stop the node: [`Node::shutdown`] does.
+/// A handle to one node of the cluster. Cheap to clone. Dropping it does not stop the node; call [`Node::shutdown`] for
+/// that.
 #[derive(Clone)]
 pub struct Node {
     instance: Arc<RaftInstance>,
 }
 
-/// What belongs to one Raft id: openraft, and everything that uses it. The rest is in [`Common`], and is read as if it
-/// stood here.
+/// Everything that is tied to one Raft id: openraft and the components that use it. The rest is in [`NodeContext`],
+/// which this type dereferences to.
 struct RaftInstance {
     context: NodeContext,
     raft: Raft,
@@ -89,11 +91,11 @@ struct RaftInstance {
     forwarder: Forwarder,
     read_index: ReadIndex,
     membership_changer: Arc<MembershipChanger>,
-    /// Ends the tasks of these parts.
+    /// Cancels the tasks of this instance.
     stop: CancellationToken,
-    /// Tasks that use the data folder. A shutdown waits for them.
+    /// Tasks that use the data directory. Shutdown waits for them.
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    /// The parts under the Raft id that an empty folder takes when it finds its cluster formed.
+    /// The instance that replaces this one when an empty data directory joins an existing cluster under a new Raft id.
     successor: OnceLock<Arc<RaftInstance>>,
 }
 
@@ -105,7 +107,7 @@ impl Deref for RaftInstance {
     }
 }
 
-/// What a node keeps when its data folder takes another Raft id.
+/// The parts of a node that survive a change of its Raft id.
 #[derive(Clone)]
 struct NodeContext {
     options: NodeOptions,
@@ -123,24 +125,24 @@ struct NodeContext {
     divergence_stats: Arc<Mutex<DivergenceStats>>,
     membership_state: Arc<Mutex<MembershipState>>,
     foreign_nodes: Arc<ForeignNodes>,
-    /// Which members are silent, while that leaves no majority.
+    /// Describes the unreachable members while there is no quorum.
     no_quorum_reason: Arc<Mutex<Option<Arc<str>>>>,
     known_leader: KnownLeader,
     bootstrap_command: BootstrapCommand,
-    /// The cluster that took the place of this node's, once a node of it has said so.
+    /// Set to the reason once another cluster is reported to have replaced this one.
     replaced_reason: watch::Sender<Option<String>>,
-    /// Why the cluster has gone on without the last entries of this node.
+    /// Set to the reason once the cluster has continued without this node's latest entries.
     conflict_reason: watch::Sender<Option<String>>,
     rollback_guard: Arc<RollbackGuard>,
     peer_listener: PeerListener,
-    /// Ends all tasks of the node.
+    /// Cancels all tasks of the node.
     shutdown: CancellationToken,
     stopped: watch::Sender<Option<StopReason>>,
     data_dir: Arc<DataDir>,
 }
 
 impl Node {
-    /// The parts under the present Raft id.
+    /// Returns the instance for the current Raft id.
     fn instance(&self) -> &Arc<RaftInstance> {
         self.instance.successor.get().unwrap_or(&self.instance)
     }
@@ -150,27 +152,28 @@ impl Node {
         &self.instance().raft
     }
 
-    /// This node's id, as people know it. It stays the same when the node joins again with another data folder.
+    /// Returns the node number. It stays the same when the node rejoins with a new data directory.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.instance.options.node_id
     }
 
-    /// The log index of the last entry that this node has applied.
+    /// Subscribes to the index of the last entry that this node has applied.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.instance.published.applied.subscribe()
     }
 
-    /// Returns once this node has applied everything that was acknowledged before the call. A read of [`Node::state`]
-    /// after that is linearizable. Waits for a leader for a bounded time, and then until `deadline` if this node lags.
+    /// Waits until this node has applied everything that was acknowledged before the call. A subsequent read of
+    /// [`Node::state`] is linearizable. Waits a bounded time for a leader, and then until `deadline` if this node is
+    /// lagging.
     ///
-    /// The result is the leader's clock at a moment after the call began, if the leader told it. What was due by that
-    /// time may still look held, until the next entry ends it.
+    /// Returns the leader's clock at some point after the call started, if the leader reported it. A lock that expired
+    /// by that time may still appear to be held until the next entry is applied.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<Option<LogTime>, ReadError> {
         let instance = self.instance();
         let leader_deadline = deadline_after(instance.options.tuning.leader_wait_max);
-        // The entry that a leader has named for this read. 0: none.
+        // The read index that a leader returned for this read, or 0 if there is none.
         let read_point_index = AtomicU64::new(0);
         let request_point = || async {
             let point = instance.read_index.get().await;
@@ -196,36 +199,37 @@ impl Node {
         }
     }
 
-    /// The applied state. Hold the guard only for a moment, and never across an await: the applier waits for it.
+    /// Returns the applied state. The guard blocks the applier, so hold it only briefly and never across an await.
     pub fn state(&self) -> RwLockReadGuard<'_, StateMachine> {
         self.instance.published.state.read()
     }
 
-    /// The leader that this node is in contact with. Waits end when there has been none for too long.
+    /// Subscribes to the node number of the leader that this node is in contact with. Lock waits end when there has
+    /// been no leader for too long.
     #[must_use]
     pub fn leader(&self) -> watch::Receiver<Option<u64>> {
         self.instance.known_leader.node_number()
     }
 
-    /// Log time of the applied state.
+    /// Returns the log time of the applied state.
     #[must_use]
     pub fn now(&self) -> LogTime {
         self.instance.published.now()
     }
 
-    /// The time that this node, as the leader, left out of log time because entries were held up.
+    /// Returns the total time that this node, as the leader, excluded from log time because entries were stalled.
     #[must_use]
     pub fn log_time_dropped(&self) -> Duration {
         self.instance.published.log_clock.leader.lock().dropped()
     }
 
-    /// How this node's state hashes compare with those of the other members.
+    /// Returns the results of comparing this node's state hashes with those of the other members.
     #[must_use]
     pub fn divergence_stats(&self) -> DivergenceStats {
         self.instance.divergence_stats.lock().clone()
     }
 
-    /// Whether this node takes calls.
+    /// Returns whether this node is ready to serve requests.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         let instance = self.instance();
@@ -239,7 +243,8 @@ impl Node {
         {
             return Readiness::NotReady(error.to_string());
         }
-        // It may be sent the log already, but its vote does not count yet. An operator waits for it with the next one.
+        // A joining node may already be receiving the log, but is not a voter yet. Operators wait for it to be ready
+        // before they move on to the next node.
         if let Some(reason) = instance.joining_reason() {
             return Readiness::Closed(reason);
         }
@@ -261,21 +266,21 @@ impl Node {
         }
     }
 
-    /// Why this node takes no calls, in more words than [`Node::readiness`] has: without a leader, the other members
-    /// may know the cause, or be the cause. Asks them, and waits only briefly for their answers.
+    /// Adds detail to a reason from [`Node::readiness`]. If there is no leader, the other members may be the cause or
+    /// may report it, so this queries them with a short timeout.
     pub async fn explain_not_ready(&self, reason: String) -> String {
         if self.leader().borrow().is_some() {
             return reason;
         }
         let status = self.status().await;
-        // A folder that another one has replaced is rightly silent.
+        // A member that was replaced by a new data directory is expected to be unreachable.
         let replaced = |id| status.nodes.iter().any(|node| node.id == node_number(id) && node.raft_id != id);
         let unreachable = self.instance().transport.address_book.unreachable_reasons(replaced);
         let problem = status.problem.unwrap_or(reason);
         if unreachable.is_empty() { problem } else { format!("{problem}; {}", unreachable.join("; ")) }
     }
 
-    /// Where clients reach the other members, as far as this node knows. It asks nobody.
+    /// Returns the last known client addresses of the other members, without querying them.
     #[must_use]
     pub fn client_addresses(&self) -> Vec<String> {
         let instance = self.instance();
@@ -284,13 +289,13 @@ impl Node {
         others.map(|(id, member)| instance.transport.address_book.client_address(*id, member)).collect()
     }
 
-    /// Changes when another node was found at another address, or again after it was silent.
+    /// Returns a receiver that is notified when a peer is found at a new address or becomes reachable again.
     #[must_use]
     pub fn address_changes(&self) -> watch::Receiver<u64> {
         self.instance().transport.address_book.address_changes()
     }
 
-    /// The cluster as this node sees it. Asks all members, and waits only briefly for their answers.
+    /// Returns this node's view of the cluster. Queries all members with a short timeout.
     pub async fn status(&self) -> ClusterStatus {
         let instance = self.instance();
         let (cluster, log_time, level, access_required) = {
@@ -298,13 +303,13 @@ impl Node {
             (state.cluster(), state.now(), state.level(), state.is_token_required())
         };
         let leader = *instance.known_leader.node_number().borrow();
-        // Before they answer: what is committed meanwhile, they need not have.
+        // Read this before the query: members need not have applied entries that are committed while it runs.
         let required_index = instance.leadership.required_index().unwrap_or(0);
         let members = instance.query_members().await;
         let membership_state = instance.membership_state.lock().clone();
         let restriction = instance.grace_period_reason().or_else(|| instance.restriction_reason());
         ClusterStatus {
-            // While nodes are awaited, their number says nothing.
+            // Advice about the number of nodes would be misleading while some have yet to join.
             advice: if restriction.is_some() {
                 None
             } else {
@@ -322,8 +327,8 @@ impl Node {
         }
     }
 
-    /// What is to be saved of the cluster, with everything that was acknowledged before the call. None before the
-    /// cluster is founded.
+    /// Returns a backup that reflects everything that was acknowledged before the call, or `None` if the cluster is not
+    /// bootstrapped yet.
     pub async fn backup(&self, deadline: Instant) -> Result<Option<Backup>, ReadError> {
         self.instance.transport.clocks.wait_for_readings().await;
         let time = self.instance.transport.clocks.median_or_own();
@@ -352,12 +357,12 @@ impl Node {
         ))
     }
 
-    /// Raises the format level to `level`, or to the highest that every member supports.
+    /// Raises the format level to `level`, or by default to the highest level that every member supports.
     ///
-    /// Asks every member first, and waits only briefly for the answers. A member that is silent might not be able to
-    /// follow.
+    /// First queries all members with a short timeout, and fails if a voter is unreachable, because it might not
+    /// support the new level.
     pub async fn raise_level(&self, level: Option<u32>, deadline: Instant) -> Result<LevelChange, RaiseLevelError> {
-        // This node may not have applied the last change of the level yet.
+        // This node may not have applied the latest level change yet.
         self.read_barrier(deadline).await?;
         let previous = self.instance.published.current_level();
         let target = raise_level::target_level(level, previous, &self.instance().query_members().await)?;
@@ -372,7 +377,7 @@ impl Node {
 }
 
 impl RaftInstance {
-    /// Why the cluster grants nothing yet, if it took the place of a lost one.
+    /// Returns a message that explains why no locks are granted, if the cluster is in the grace period after a restore.
     fn grace_period_reason(&self) -> Option<String> {
         let left_ms = self.published.state.read().grace_period_left_ms()?;
         let missing = grace_period::missing_voters(&self.raft, &self.transport.address_book);
@@ -383,7 +388,7 @@ impl RaftInstance {
             ""
         };
         let remaining = grace_period::describe_remaining(left_ms, &missing);
-        // A flag that was left behind may have had an emptied node found a cluster beside its own.
+        // A leftover restore flag may have caused a wiped node to start a second cluster next to its original one.
         let foreign_advice = self.foreign_nodes.describe().map(|description| {
             format!(
                 ". However, {description}. If clients are using locks on those nodes, stop this node, move its data \
@@ -394,13 +399,13 @@ impl RaftInstance {
         Some(format!("the cluster was restored, and {remaining}{advice}"))
     }
 
-    /// Why this node grants no new locks, if it may not be the one whose locks count.
+    /// Returns the reason why this node grants no new locks, if a foreign cluster may be the authoritative one.
     fn restriction_reason(&self) -> Option<String> {
         self.foreign_nodes
             .restriction_reason(&membership::voter_node_numbers(&self.raft), &self.transport.address_book.configured())
     }
 
-    /// What all members say about themselves. Waits only briefly for their answers.
+    /// Queries all members for their state, with a short timeout.
     async fn query_members(&self) -> Vec<status::NodeState> {
         let own_id = *self.raft.node_id();
         let membership = membership::latest(&self.raft);
@@ -442,7 +447,8 @@ mod tests {
     use crate::storage::Storage;
     use crate::testing::{self, TEST_TIMEOUT};
 
-    /// Takes back what a node says that it has applied. In an idle cluster nothing else changes that.
+    /// Resets the node's published applied index to 0 and returns the old value. In an idle cluster, nothing else
+    /// updates it.
     async fn simulate_lag(node: &Node) -> u64 {
         node.read_barrier(deadline_after(TEST_TIMEOUT)).await.unwrap();
         node.instance.published.applied.send_replace(0)
@@ -457,7 +463,7 @@ mod tests {
         tokio::time::timeout(TEST_TIMEOUT, wait).await.unwrap_or_else(|_| panic!("{:?}", node.readiness()));
     }
 
-    /// One entry may take as long as thousands of others.
+    /// A single entry can take as long to apply as thousands of others.
     #[tokio::test]
     async fn lagging_node_is_not_ready() {
         let dir = TempDir::new().unwrap();

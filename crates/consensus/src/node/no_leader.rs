@@ -1,5 +1,5 @@
-//! Why there is no leader, or none for this node, for the errors of calls. No call waits for that: the node finds it out
-//! beforehand.
+//! Explains in request errors why this node has no leader. The reason is determined in the background, so that requests
+//! do not wait for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use super::{RaftInstance, status};
 use crate::cluster::bootstrap::MembershipState;
 use crate::types::{ReadError, SubmitError, is_joined_id};
 
-/// How often a node without a leader asks which members are silent. Most elections are shorter.
+/// How often a node without a leader checks which members are unreachable. Most elections take less time than this.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl RaftInstance {
-    /// While no leader is known, keeps in mind which members are silent.
+    /// Tracks which members are unreachable while there is no leader.
     pub(super) async fn monitor_quorum_loss(&self) {
         let mut leader = self.leadership.known_leader();
         while leader.wait_for(Option::is_none).await.is_ok() {
@@ -34,7 +34,8 @@ impl RaftInstance {
         }
     }
 
-    /// What this node waits for while it joins a cluster that is formed. Other nodes take calls meanwhile.
+    /// Returns what this node is waiting for, if it is joining an existing cluster. The other nodes serve requests in
+    /// the meantime.
     pub(super) fn joining_reason(&self) -> Option<String> {
         match &*self.membership_state.lock() {
             MembershipState::Joining(why) => Some(why.clone()),
@@ -43,12 +44,12 @@ impl RaftInstance {
         }
     }
 
-    /// How far this node is with the log up to this entry.
+    /// Describes this node's progress in applying the log up to index `last`.
     pub(super) fn catch_up_message(&self, last: u64) -> String {
         format!("catching up: applied log entry {} of {last}", *self.published.applied.borrow())
     }
 
-    /// The error of a command for which there was no leader.
+    /// Returns the error for a command that could not be sent to any leader.
     pub(super) fn no_leader_submit_error(&self) -> SubmitError {
         match self.joining_reason() {
             Some(reason) => SubmitError::NotReady { reason },
@@ -58,7 +59,7 @@ impl RaftInstance {
         }
     }
 
-    /// The error of a read that no leader confirmed.
+    /// Returns the error for a read that no leader confirmed.
     pub(super) fn no_leader_read_error(&self) -> ReadError {
         match self.joining_reason() {
             Some(reason) => ReadError::NotReady { reason },

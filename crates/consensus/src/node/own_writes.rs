@@ -1,8 +1,8 @@
 //! Lets a follower apply the commands that it has acknowledged before it plans the next one.
 //!
-//! A follower receives the outcome of a forwarded command before it applies the entry. A client's next call would
-//! therefore see the state before its own write, and need a read barrier: two round trips between nodes. The commit
-//! notice is already due, so waiting for it needs none.
+//! A follower receives the outcome of a forwarded command before it applies the entry. A client's next request would
+//! therefore see the state before its own write, and need a read barrier, which costs two round trips between nodes.
+//! The commit notice is already due, so waiting for it needs none.
 //!
 //! This is only an optimization. It does not make a read linearizable.
 
@@ -12,15 +12,15 @@ use super::Node;
 use crate::types::clock::time_until;
 
 impl Node {
-    /// Whether this node has acknowledged a forwarded command that it has not applied yet.
+    /// Returns whether this node has acknowledged a forwarded command that it has not applied yet.
     #[must_use]
     pub fn has_unapplied_writes(&self) -> bool {
         let instance = self.instance();
         instance.forwarder.acknowledged_index() > *instance.published.applied.borrow()
     }
 
-    /// Waits until this node has applied the commands that it has acknowledged so far. Returns early if it loses its
-    /// leader, and leaves the call at least half of the time until `deadline`.
+    /// Waits until this node has applied the commands that it has acknowledged so far. Returns early if the node loses
+    /// its leader, or after half of the time until `deadline`.
     pub async fn wait_for_own_writes(&self, deadline: Instant) {
         let instance = self.instance();
         let index = instance.forwarder.acknowledged_index();
@@ -37,7 +37,7 @@ impl Node {
         }
     }
 
-    /// How many read indexes the read barriers of this node have requested.
+    /// Returns the number of read indexes that this node's read barriers have requested.
     #[must_use]
     pub fn read_index_requests(&self) -> u64 {
         self.instance().read_index.request_count()

@@ -1,4 +1,5 @@
-//! The port for peers. It stays open when the node takes another Raft id, and another service answers from then on.
+//! The listener for peer connections. It stays open when the node's Raft id changes; only the service behind it is
+//! replaced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::node::peer_service::{PeerService, ResponseStream};
 use crate::transport::PEER_MESSAGE_BYTES_MAX;
 
-/// How long a new connection may say nothing. The ports for clients have the same limit.
+/// How long a new connection may take to send its first byte. The client listeners use the same limit.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long after their streams connections may take to end. Later ones are left behind.
+/// How long to wait for connections to close after their streams have ended. Any that remain are abandoned.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const STREAMS_PER_PEER_MAX: u32 = 256;
 const PENDING_RESETS_MAX: usize = 64;
@@ -24,12 +25,11 @@ const LOCAL_RESETS_MAX: usize = 256;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Hands every call to the present service. Cheap to clone.
+/// Delegates each RPC to the current service. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct PeerListener(Arc<Mutex<Option<PeerService>>>);
 
 impl PeerListener {
-    /// From now on this service answers.
     pub(crate) fn set_service(&self, service: PeerService) {
         *self.0.lock() = Some(service);
     }
@@ -38,8 +38,8 @@ impl PeerListener {
         self.0.lock().clone().ok_or_else(|| Status::unavailable("this node is starting"))
     }
 
-    /// Answers peers until this node stops. Open streams end then. Connections that still hang after a bounded time are
-    /// left behind.
+    /// Serves peers until `stop` is canceled, which also ends all open streams. Connections that are still open after
+    /// `SHUTDOWN_TIMEOUT` are abandoned.
     pub(crate) async fn serve(
         self,
         listener: Listener,

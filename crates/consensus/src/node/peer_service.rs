@@ -1,4 +1,4 @@
-//! What a node answers to its peers.
+//! The handlers for peer RPCs.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ use crate::types::{LogId, node_number};
 
 const OUTCOMES_PER_MESSAGE_MAX: usize = 1_024;
 
-/// Everything that the calls of peers use.
+/// The peer gRPC service for one Raft id.
 #[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) raft: Raft,
@@ -61,9 +61,9 @@ pub(crate) struct PeerService {
     pub(crate) transport: Arc<Transport>,
     pub(crate) network: Arc<Network>,
     pub(crate) snapshots: Arc<SnapshotStore>,
-    /// Held while a snapshot is received, so that only one is at a time.
+    /// Ensures that only one snapshot is received at a time.
     pub(crate) snapshot_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Takes the reason, once another cluster took the place of this node's.
+    /// Set to the reason once another cluster has replaced this one.
     pub(crate) replaced_reason: watch::Sender<Option<String>>,
     pub(crate) log: LogStore,
     pub(crate) rollback_guard: Arc<RollbackGuard>,
@@ -74,15 +74,16 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
-    /// Runs a call, but ends it when this node stops. A call that went on would keep its connection, and its caller
-    /// would wait for an answer that cannot come. A leader waits for a snapshot for as long as the largest may take.
+    /// Runs a handler, and aborts it when this node stops. Otherwise the RPC would keep its connection open, and the
+    /// peer would wait for a response that never arrives. A leader would wait for the full snapshot timeout, which is
+    /// sized for the largest snapshot.
     async fn unless_stopped<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         let stopping = || Err(Status::unavailable("this node is stopping"));
         self.stop.run_until_cancelled(call).await.unwrap_or_else(stopping)
     }
 
-    /// Refuses a message that is not meant for this node's data folder, or not of this cluster. Also refuses a message
-    /// from another folder than the one by which the membership knows the sender.
+    /// Rejects a message that is addressed to a different data directory or comes from a different cluster. Also
+    /// rejects it if the sender's data directory is not the one recorded in the membership.
     fn check_sender(&self, metadata: &MetadataMap) -> Result<(), Status> {
         let own = self.identity.get();
         let (from, to) = (parse_peer_header(metadata, FROM_HEADER)?, parse_peer_header(metadata, TO_HEADER)?);
@@ -122,7 +123,8 @@ impl PeerService {
         Ok(())
     }
 
-    /// Notes that a formed cluster knows this node, which has no data yet, by data that are gone.
+    /// Records that an existing cluster has contacted this empty node under the identity of a data directory that it
+    /// has lost.
     fn record_contacting_member(&self, own: Identity, from: PeerId, to: PeerId, metadata: &MetadataMap) {
         let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
         if let Some(address) = address
@@ -133,7 +135,7 @@ impl PeerService {
         }
     }
 
-    /// Notes where a member says that it is.
+    /// Records the address that a member advertises in its request.
     fn record_sender_address(&self, metadata: &MetadataMap) {
         if let Ok(from) = parse_peer_header(metadata, FROM_HEADER)
             && self.member_incarnation(from.node) == Some(from.incarnation)
@@ -143,7 +145,8 @@ impl PeerService {
         }
     }
 
-    /// While this node leads: the others that have an entry of its term. A log that ends in one has all before it, too.
+    /// Returns the members that have replicated an entry from this leader's term, and therefore all earlier entries
+    /// too. Empty if this node is not the leader.
     fn followers(&self) -> Vec<u64> {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
@@ -184,7 +187,7 @@ impl PeerService {
         }
         let finished = spawn_blocking(move || receiver.finish()).await;
         let file = finished.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| match error {
-            // On this answer the sender checks its own file.
+            // This status code makes the sender verify its own copy of the file.
             SnapshotError::Corrupt { .. } => Status::data_loss(error.to_string()),
             _ => Status::internal(error.to_string()),
         })?;
@@ -217,7 +220,6 @@ fn fatal_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft has stopped: {error}"))
 }
 
-/// A stream of answers.
 pub(crate) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
@@ -231,8 +233,7 @@ impl Peer for PeerService {
         let requester = parse_peer_header(request.metadata(), FROM_HEADER).map(|from| from.node);
         let promise = requester.ok().and_then(|requester| self.network.acks.get(requester));
         let (own, intended) = (self.identity.get(), self.identity.pending_cluster());
-        // This comes before the metrics are borrowed. A task that borrows them twice can wait for a writer that waits
-        // for the task.
+        // Call these before borrowing the metrics. Borrowing them twice in one task can deadlock with a waiting writer.
         let role = self.leadership.role();
         let suspends_priorities = self.leadership.suspends_priorities();
         let measurements = self.transport.links.measurements();
@@ -403,7 +404,7 @@ impl Peer for PeerService {
         let mut commands = request.into_inner();
         let (to, mut results) = mpsc::unbounded_channel();
         let (proposer, published) = (self.proposer.clone(), Arc::clone(&self.published));
-        // This task ends with the stream. Commands that were proposed go on, and their outcomes are dropped.
+        // This task ends with the stream. Commands that were already proposed continue, and their outcomes are dropped.
         spawn(async move {
             while let Ok(Some(message)) = commands.message().await {
                 if message.awaited_index > 0 {

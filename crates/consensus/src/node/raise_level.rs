@@ -1,51 +1,49 @@
-//! When the format level may be raised.
+//! Checks whether the format level can be raised.
 
 use leasehold_state_machine::Rejection;
 
 use crate::node::status::NodeState;
 use crate::types::{ReadError, SubmitError, format_nodes};
 
-/// The level was raised, or was in force already.
+/// The result of a successful request to raise the format level. The two levels are equal if nothing changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LevelChange {
-    /// In force now.
+    /// The current level.
     pub level: u32,
-    /// In force before.
     pub previous: u32,
 }
 
-/// The level was not raised.
+/// An error from raising the format level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaiseLevelError {
-    /// Some members did not answer. They might not be able to follow.
+    /// Some voters did not respond, so they might not support the level.
     #[error("cannot verify that all nodes support this level: no response from {}: retry once all nodes are up; nothing was done", format_nodes(.unreachable))]
     Unreachable {
-        /// Their ids.
+        /// The node numbers of the unreachable voters.
         unreachable: Vec<u64>,
     },
-    /// Some members could not follow.
+    /// Some members do not support the level.
     #[error("format level {level} is not supported by {}: upgrade or unset level-max, then retry; nothing was done", describe_max_levels(.members))]
     Unsupported {
-        /// The level that was asked for.
+        /// The requested level.
         level: u32,
-        /// Their ids, and what each supports.
+        /// Each such member's node number and highest supported level.
         members: Vec<(u64, u32)>,
     },
-    /// A level is never lowered.
+    /// The requested level is below the current one. The level is never lowered.
     #[error("the format level cannot be lowered from {level} to {requested}; nothing was done")]
     Downgrade {
-        /// The level that was asked for.
         requested: u32,
-        /// The level in force.
+        /// The current level.
         level: u32,
     },
-    /// The members could not be looked up.
+    /// The read barrier before the check failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The command has no known outcome.
+    /// The command could not be submitted, or its outcome is unknown.
     #[error(transparent)]
     Submit(#[from] SubmitError),
-    /// The state machine refused the command.
+    /// The state machine rejected the command.
     #[error(transparent)]
     Rejected(#[from] Rejection),
 }
@@ -55,16 +53,16 @@ fn describe_max_levels(members: &[(u64, u32)]) -> String {
     members.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
-/// The level to raise to: what was asked for, or the highest that all of `members` support.
+/// Returns the level to raise to: the requested one, or by default the highest that all `members` support.
 pub(crate) fn target_level(requested: Option<u32>, level: u32, members: &[NodeState]) -> Result<u32, RaiseLevelError> {
-    // A node that is still joining is refused later if it cannot follow.
+    // Ignore unreachable learners. A joining node that does not support the level is rejected later.
     let members = || members.iter().filter(|member| member.is_voter || member.is_up);
     let unreachable: Vec<u64> = members().filter(|member| !member.is_up).map(|member| member.id).collect();
     if !unreachable.is_empty() {
         return Err(RaiseLevelError::Unreachable { unreachable });
     }
     let highest = members().map(|member| member.level_max).min().unwrap_or(level);
-    // A member that does not even support the present level has stopped, or is about to.
+    // A member that does not even support the current level has stopped, or is about to.
     let target = requested.unwrap_or(highest.max(level));
     if target < level {
         return Err(RaiseLevelError::Downgrade { requested: target, level });

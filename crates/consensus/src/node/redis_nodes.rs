@@ -1,4 +1,5 @@
-//! Which nodes take Redis clients, and where. The clients of a node that fails are sent to another one by that.
+//! Tracks which nodes accept Redis clients, and at which addresses. This is used to redirect the clients of a failed
+//! node.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +12,28 @@ use crate::raft::membership;
 use crate::transport::convert::role_from_pb;
 use crate::types::{Member, Role, node_number};
 
-/// Whether a node takes Redis clients.
+/// Whether a node accepts Redis clients.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RedisNodeState {
-    /// It takes none, or its process has ended.
+    /// The node does not accept Redis clients, or its process has exited.
     Closed,
-    /// It did not answer in time. It may only be busy.
+    /// The node did not respond in time. It may only be busy.
     Unresponsive,
-    /// It takes them at this address, and knows no leader now. There is none for a moment whenever a leader fails.
+    /// The node accepts clients at this address, but currently has no leader. This happens briefly during every
+    /// failover.
     Leaderless(String),
-    /// It takes them at this address.
+    /// The node accepts clients at this address.
     Open(String),
 }
 
 impl Node {
-    /// Notes where Redis clients reach this node, for the other nodes. None: it takes none, or none any more.
+    /// Sets the Redis address that this node advertises to its peers. `None` means that it does not accept Redis
+    /// clients.
     pub fn set_redis_address(&self, address: Option<String>) {
         self.instance().transport.address_book.set_redis_address(address.unwrap_or_default());
     }
 
-    /// Asks all nodes whether they take Redis clients. Waits only briefly for their answers.
+    /// Queries all nodes for their Redis state, with a short timeout.
     pub async fn redis_nodes(&self) -> BTreeMap<u64, RedisNodeState> {
         let instance = self.instance();
         let others = membership::peers(&instance.raft).into_iter();
@@ -40,7 +43,7 @@ impl Node {
         let mut nodes =
             BTreeMap::from([(self.id(), redis_state(instance.transport.address_book.redis_address(), has_leader))]);
         for (node, state) in join_all(requests).await {
-            // A node that joins again with a new data folder has two members for a while.
+            // A node that rejoins with a new data directory temporarily has two members.
             let known = nodes.entry(node).or_insert(RedisNodeState::Closed);
             *known = state.max(known.clone());
         }

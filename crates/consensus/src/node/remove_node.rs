@@ -1,4 +1,4 @@
-//! How a node has another one removed from the cluster. The leader's side is `membership::departure`.
+//! Requests the removal of a node from the cluster. The leader's side is `cluster::remove`.
 
 use std::time::Duration;
 
@@ -12,29 +12,28 @@ use crate::transport::ConnectionPurpose;
 use crate::types::clock::time_until;
 use crate::types::node_number;
 
-/// The pause before the leader is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a node was not removed.
+/// An error from removing a node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemoveError {
-    /// The leader refused. The text says what to do.
+    /// The leader rejected the request. The message includes advice for the operator.
     #[error("{0}")]
     Rejected(String),
-    /// A leader received the request, and its outcome is unknown.
+    /// A leader may have received the request, and its outcome is unknown.
     #[error("the outcome is unknown; run `leasehold cluster status` to see whether the node was removed")]
     OutcomeUnknown,
     /// There was no leader to send the request to.
     #[error("timed out waiting for a leader")]
     NoLeader {
-        /// When to try again.
+        /// How long to wait before retrying.
         retry_after: Duration,
     },
 }
 
 impl Node {
-    /// Removes a node from the cluster, for good. It is refused if the nodes that are up would not be a majority
-    /// without that node. If that node leads, another one leads first.
+    /// Permanently removes a node from the cluster. Fails if the reachable nodes would not form a majority without it.
+    /// If the node is the leader, leadership is transferred first.
     pub fn remove(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
         Box::pin(async move {
             let (mut was_member, mut in_doubt) = (false, false);
@@ -43,7 +42,7 @@ impl Node {
                 let has_leader = self.instance().leadership.current_leader().is_some();
                 match self.instance().request_removal(node).await {
                     RemoveOutcome::Removed => return Ok(()),
-                    // It went with an earlier question, whose answer was lost.
+                    // An earlier attempt removed the node, but its response was lost.
                     RemoveOutcome::UnknownNode(_) if was_member => return Ok(()),
                     RemoveOutcome::UnknownNode(reason) | RemoveOutcome::Rejected(reason) => {
                         return Err(RemoveError::Rejected(reason));
@@ -64,7 +63,7 @@ impl Node {
 }
 
 impl RaftInstance {
-    /// Whether the log of this node has a node as a member, on whichever data folder.
+    /// Returns whether the latest membership in this node's log has a member with this node number.
     async fn has_member(&self, node: u64) -> bool {
         let is_member = self.raft.with_raft_state(move |state| {
             let membership = state.membership_state.effective().membership();

@@ -1,7 +1,7 @@
-//! How an operator opens a cluster earlier that took the place of a lost one.
+//! Lets an operator shorten the grace period of a restored cluster.
 //!
-//! Whoever restores without `--grace-period` gets the longest quiet time. A node that is restarted with a shorter one
-//! tells the cluster.
+//! A restore without `--grace-period` uses the longest grace period. A node that is restarted with a shorter one
+//! submits that value to the cluster.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use super::Node;
 use crate::types::clock::deadline_after;
 use crate::types::runtime::spawn;
 
-/// Between two looks, and the longest that the cluster may take for an answer.
+/// The interval between checks, and the timeout for submitting the command.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Has the cluster open when the settings of this node say so.
+    /// Spawns a task that shortens the cluster's grace period to this node's setting, if it has one.
     pub(super) fn spawn_shorten_grace_period(&self) {
         let Some(grace_period) = self.instance.options.restore.as_ref().and_then(|restore| restore.grace_period) else {
             return;
         };
-        // Log time begins with the cluster.
+        // Log time starts at zero when the cluster is restored.
         let until = LogTime(u64::try_from(grace_period.as_millis()).unwrap_or(u64::MAX));
         let (node, shutdown) = (self.clone(), self.instance.shutdown.clone());
         let task = async move {
@@ -35,7 +35,8 @@ impl Node {
         spawn(async move { shutdown.run_until_cancelled(task).await });
     }
 
-    /// The end of the quiet time. None: the cluster is open.
+    /// Returns the end of the grace period, or `None` if it is over. Returns zero while the cluster is not bootstrapped
+    /// yet.
     fn grace_period_end(&self) -> Option<LogTime> {
         let state = self.state();
         if state.cluster().is_none() {
@@ -44,7 +45,7 @@ impl Node {
         state.grace_period_left_ms().map(|left_ms| state.now().plus_ms(left_ms))
     }
 
-    /// Returns false if nobody has heard it.
+    /// Returns false if the command got no outcome and must be retried.
     async fn submit_shorten_grace_period(&self, until: LogTime) -> bool {
         let shorten = Operation::ShortenQuiet(ShortenGracePeriod { until });
         match self.submit(shorten, deadline_after(RETRY_INTERVAL)).await {

@@ -1,4 +1,4 @@
-//! How the parts of a node are put together.
+//! Node startup: recovers the stored state and assembles the components.
 
 use std::sync::{Arc, OnceLock};
 
@@ -42,8 +42,8 @@ use crate::types::timing::Timing;
 use crate::types::{StartError, is_joined_id, term};
 
 impl Node {
-    /// Starts a node that answers its peers on `peer_listener`. Returns once the node takes part in the group. There
-    /// may be no leader yet.
+    /// Starts a node that serves its peers on `peer_listener`. Returns once Raft is running. There may be no leader
+    /// yet.
     pub async fn start(
         options: NodeOptions,
         peer_listener: impl Into<Listener>,
@@ -52,8 +52,8 @@ impl Node {
         Self::start_boxed(options, peer_listener.into(), observer).await
     }
 
-    /// Boxed, so that the future is compiled in this crate alone. An `async fn` is compiled again in every crate that
-    /// awaits it, with everything that it calls: here half of openraft.
+    /// Boxed so that the future is compiled only in this crate. An `async fn` is recompiled in every crate that awaits
+    /// it, along with everything that it calls, which here includes half of openraft.
     fn start_boxed(
         options: NodeOptions,
         peer_listener: Listener,
@@ -69,8 +69,8 @@ impl Node {
     ) -> Result<Self, StartError> {
         options.validate()?;
         if !simulation::is_running() {
-            // The hashes of the tables are a secret, except in a simulation: that must go the same way every time, down
-            // to the order of what lies in memory.
+            // Seed the state's hash tables with a secret. A simulation skips this, because it must be deterministic
+            // down to the order of data in memory.
             let mut secret = random::rng();
             set_hash_seed([secret.next_u64(), secret.next_u64()]);
         }
@@ -143,7 +143,7 @@ impl Node {
 }
 
 impl RaftInstance {
-    /// Starts openraft under the Raft id that the data folder has now, and everything that uses it.
+    /// Starts openraft under the data directory's current Raft id, along with the components that use it.
     async fn start(context: NodeContext) -> Result<Arc<Self>, StartError> {
         let NodeContext { published, identity, transport, network, .. } = &context;
         let tuning = &context.options.tuning;
@@ -157,8 +157,8 @@ impl RaftInstance {
         let raft = term::with_clock(election_clock(Arc::clone(published), Arc::clone(transport)), starting)
             .await
             .map_err(|error| {
-                // openraft applies the entries after the checkpoint here. One of them may need a higher level than this
-                // node supports.
+                // openraft applies the entries after the checkpoint during startup. One of them may require a higher
+                // format level than this node supports.
                 let level_error = published
                     .level_guard
                     .first_rejection()
@@ -202,24 +202,25 @@ impl RaftInstance {
         Ok(instance)
     }
 
-    /// Starts openraft anew, after the data folder took another Raft id. The folder has nothing of a cluster yet.
+    /// Restarts openraft after the data directory's Raft id has changed. The directory contains no cluster data at this
+    /// point.
     pub(super) async fn restart_with_new_id(&self) -> Result<(), StartError> {
         self.stop.cancel();
-        // This fails only if openraft has stopped already.
+        // This fails only if openraft has already stopped.
         let _stopped = self.raft.shutdown().await;
         if self.shutdown.is_cancelled() {
             return Ok(());
         }
         let successor = Self::start(self.context.clone()).await?;
         successor.spawn_tasks();
-        // This is the only place that sets it, and it runs once: a joined folder keeps its id.
+        // This cannot fail: `successor` is set only here, and a data directory changes its Raft id at most once.
         let _first = self.successor.set(successor);
         Ok(())
     }
 }
 
-/// The clock from which terms are derived. It applies from format level 4 on, because older builds show the whole term to
-/// users.
+/// Returns the clock from which terms are derived. It is used only at format level 4 and above, because older builds
+/// show the full term to users.
 fn election_clock(published: Arc<PublishedState>, transport: Arc<Transport>) -> term::TermClock {
     Arc::new(move |last| {
         let applies = published.current_level() >= LEVEL_RAISE_COUNTERS;

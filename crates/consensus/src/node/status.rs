@@ -1,4 +1,4 @@
-//! What a node says about itself and its cluster.
+//! The status that a node reports about itself and its cluster.
 
 use std::collections::BTreeMap;
 
@@ -15,92 +15,94 @@ use crate::transport::convert::role_from_pb;
 use crate::transport::links::Measurements;
 use crate::types::{Member, Role, format_numbers, node_number};
 
-/// The cluster as one node sees it.
+/// One node's view of the cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterStatus {
-    /// The cluster, once founded.
+    /// The cluster id. `None` until the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
-    /// The node that answers.
+    /// The node number of the reporting node.
     pub node_id: u64,
-    /// The leader it knows.
+    /// The node number of the leader, if known.
     pub leader: Option<u64>,
-    /// Its Raft term.
+    /// The reporting node's Raft term.
     pub term: u64,
-    /// Its log time.
+    /// The log time of the reporting node's applied state.
     pub log_time: LogTime,
-    /// The format level in force.
+    /// The current format level.
     pub level: u32,
-    /// All nodes, in id order.
+    /// All nodes, ordered by node number.
     pub nodes: Vec<NodeState>,
-    /// Why the cluster takes no commands now, in words for people. None if it does.
+    /// A message that explains why the cluster is not accepting commands. `None` if it is accepting them.
     pub problem: Option<String>,
-    /// How many more nodes may fail before the cluster takes no commands. None if it takes none now.
+    /// How many more nodes can fail without losing quorum. `None` if quorum is already lost.
     pub failures_tolerated: Option<u32>,
-    /// What an operator could do better, in words for people.
+    /// Recommendations for the operator.
     pub advice: Option<String>,
 }
 
-/// One node.
+/// The status of one node.
 #[derive(Debug, Clone)]
 pub struct NodeState {
-    /// Its number, as people know it.
+    /// The node number.
     pub id: u64,
-    /// Its id in Raft. A node that joined with a new data folder has another one than before.
+    /// The Raft id, which changes when the node rejoins with a new data directory.
     pub raft_id: u64,
-    /// Whether its vote counts.
     pub is_voter: bool,
-    /// Where its clients connect; empty when it did not answer and is not known.
+    /// The client address. Empty if the node did not respond and the address is unknown.
     pub address: String,
-    /// Where its peers connect.
     pub peer_address: String,
-    /// Its role, as it says itself or as this node knows it.
+    /// The role that the node reports. `Follower` if it did not respond.
     pub role: Role,
-    /// The last log index that it has applied, or 0 if it did not answer.
+    /// The last applied log index, or 0 if the node did not respond.
     pub applied: u64,
-    /// The highest format level that it supports, or 0 if it did not answer.
+    /// The highest supported format level, or 0 if the node did not respond.
     pub level_max: u32,
-    /// How the answering node's state compares with its state. None for the answering node itself.
+    /// The result of comparing this node's state hashes with the reporting node's. `None` for the reporting node
+    /// itself.
     pub agreement: Option<PeerAgreement>,
-    /// Whether it answered within a short bound.
+    /// Whether the node responded within a short timeout.
     pub is_up: bool,
-    /// The version of its build. Empty if it did not answer, or did not tell it.
+    /// The build version. Empty if the node did not respond or did not report it.
     pub version: String,
-    /// Whether its ports take TLS: `none`, `optional` or `required`. Empty if it did not tell it.
+    /// The TLS mode of the node's ports: `none`, `optional` or `required`. Empty if not reported.
     pub encryption: String,
-    /// The secrets that it trusts, by their public names; it uses the first. Empty if it has none or did not tell them.
+    /// The public names of the secrets that the node trusts. It uses the first one itself. Empty if it has none or did
+    /// not report them.
     pub secrets: Vec<String>,
-    /// Its round trips and clock skew. Empty if it did not report them.
+    /// The node's round trips and clock skew. Empty if not reported.
     pub measurements: Measurements,
     /// Leadership returns to the healthy voter with the highest priority.
     pub leader_priority: u32,
-    /// It leads because of a manual transfer, and therefore ignores leader priorities.
+    /// Whether the node became the leader through a manual transfer, and therefore ignores leader priorities.
     pub suspends_priorities: bool,
 }
 
-/// Whether a node takes calls.
+/// Whether a node is ready to serve requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Readiness {
-    /// A leader is known and apply keeps up.
+    /// The node has a leader and is not lagging.
     Ready,
-    /// Not yet, or not any more; the text says why. That may be over in a moment, so calls can wait for it.
+    /// The node is not ready, for the given reason. The condition may clear shortly, so requests can wait for it.
     NotReady(String),
-    /// It renews and releases, and grants no new locks, because a node in its settings belongs to another cluster.
+    /// The node serves renewals and releases but grants no new locks, because a node in its `--peers` belongs to
+    /// another cluster.
     Restricted(String),
-    /// No call would get an answer for a while, because the node joins a cluster, or the cluster took the place of a
-    /// lost one and grants nothing yet. The text says which.
+    /// The node will not serve requests for some time, because it is joining or the cluster is in the grace period
+    /// after a restore. The message gives the reason.
     Closed(String),
 }
 
 impl NodeState {
-    /// How much of the log a node has that is joining, in percent. `last` is the last entry of the answering node.
+    /// Returns the percentage of the log that a joining node has applied, or `None` if the node is not joining. `last`
+    /// is the reporting node's last log index.
     #[must_use]
     pub fn catch_up_percent(&self, last: u64) -> Option<u32> {
         (self.is_up && !self.is_voter).then(|| percent(self.applied, last))
     }
 }
 
-/// How many more voters may fail before there is no majority that serves. One that has not applied the entry `needed`
-/// lags, and counts as failed. None if no majority answers now.
+/// Returns how many more voters can fail before the healthy ones are no longer a majority. A voter that has not applied
+/// `required_index` is lagging and counts as failed. Returns `None` if no majority is reachable.
 pub(crate) fn failures_tolerated(members: &[NodeState], required_index: u64) -> Option<u32> {
     let count = |predicate: &dyn Fn(&NodeState) -> bool| {
         members.iter().filter(|member| member.is_voter && predicate(member)).count()
@@ -111,7 +113,8 @@ pub(crate) fn failures_tolerated(members: &[NodeState], required_index: u64) -> 
         .then(|| u32::try_from(healthy.saturating_sub(majority)).unwrap_or(u32::MAX))
 }
 
-/// What an operator could do better. `foreign_nodes` names listed nodes that belong to other clusters.
+/// Returns recommendations for the operator. `foreign_nodes` describes the nodes in `--peers` that belong to other
+/// clusters.
 pub(crate) fn advice(members: &[NodeState], access_required: bool, foreign_nodes: Option<String>) -> Option<String> {
     let plaintext = access_required.then(|| plaintext_advice(members)).flatten();
     let foreign_nodes = foreign_nodes
@@ -146,7 +149,7 @@ fn suspended_priorities_advice(members: &[NodeState]) -> Option<String> {
     })
 }
 
-/// Names the nodes that take plaintext although callers need a token, which others could read on its way.
+/// Warns about nodes that accept plaintext although clients need an access token, which could then be read in transit.
 fn plaintext_advice(members: &[NodeState]) -> Option<String> {
     let accepts_plaintext = |node: &&NodeState| node.is_up && matches!(node.encryption.as_str(), "none" | "optional");
     let ids: Vec<String> = members.iter().filter(accepts_plaintext).map(|node| node.id.to_string()).collect();
@@ -164,7 +167,7 @@ fn even_voter_count_advice(members: &[NodeState]) -> Option<String> {
     })
 }
 
-/// Why a cluster of these members takes no commands, if it does not.
+/// Returns the reason why the cluster is not accepting commands, if any.
 pub(crate) fn describe_problem(
     leader: Option<u64>,
     membership_state: &MembershipState,
@@ -179,11 +182,11 @@ pub(crate) fn describe_problem(
     no_quorum.or_else(|| leader.is_none().then(|| "no leader has been elected yet".to_owned()))
 }
 
-/// Names the silent nodes, if they leave no majority.
+/// Describes the unreachable voters if the remaining ones are not a majority.
 pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
     let nodes: Vec<&NodeState> = members.iter().filter(|member| member.is_voter).collect();
     let mut unreachable: Vec<u64> = nodes.iter().filter(|node| !node.is_up).map(|node| node.id).collect();
-    // A folder that joined later comes last among the members.
+    // Members are ordered by Raft id, which puts rejoined nodes last.
     unreachable.sort_unstable();
     (!unreachable.is_empty() && 2 * unreachable.len() >= nodes.len()).then(|| {
         let up = nodes.len() - unreachable.len();
@@ -192,7 +195,8 @@ pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
     })
 }
 
-/// One row for each node. While a new data folder joins, a node has two members, and the one that runs counts.
+/// Returns one row per node. A node that is joining with a new data directory has two members, of which the running one
+/// is kept.
 pub(crate) fn dedup_by_node(members: Vec<NodeState>) -> Vec<NodeState> {
     let mut nodes: BTreeMap<u64, NodeState> = BTreeMap::new();
     for member in members {
@@ -204,13 +208,13 @@ pub(crate) fn dedup_by_node(members: Vec<NodeState>) -> Vec<NodeState> {
     nodes.into_values().collect()
 }
 
-/// What every member says about itself. For a member that does not answer, this is what the membership says.
+/// Queries every member for its state. Falls back to the membership record for members that do not respond.
 pub(crate) async fn query_members(
     transport: &Transport,
     own: NodeState,
     members: Vec<(u64, Member)>,
 ) -> Vec<NodeState> {
-    // A node that joins does not find itself in the memberships that it passes through.
+    // A joining node is not in the old memberships that it replays.
     let unlisted = members.iter().all(|(id, _)| *id != own.raft_id).then(|| own.clone());
     let mut states = join_all(members.into_iter().map(|(id, member)| {
         let own = (id == own.raft_id).then(|| own.clone());
@@ -227,7 +231,7 @@ pub(crate) async fn query_members(
 }
 
 async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeState {
-    // A node with the same id and another data folder is not the member.
+    // A node with the same Raft id but a different data directory is not this member.
     let is_from_member =
         |response: &pb::IdentifyResponse| response.node_id == id && response.incarnation == member.incarnation;
     let peer_address = transport.address_book.address(id, &member);
@@ -247,7 +251,7 @@ async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeSta
             address: response.address,
             peer_address,
             applied: response.applied,
-            // A build that does not tell its level supports only the first one.
+            // A build that does not report its format level supports only the first level.
             level_max: response.level_max.max(LEVEL_MIN),
             agreement: None,
             is_up: true,
@@ -276,7 +280,7 @@ async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeSta
     }
 }
 
-/// A follower for tests, which has applied nothing.
+/// Returns a follower that has applied nothing.
 #[cfg(test)]
 pub(crate) fn test_node(id: u64, is_up: bool) -> NodeState {
     NodeState {
@@ -309,7 +313,7 @@ mod tests {
         let problem =
             |leader, up: &[bool]| describe_problem(leader, &MembershipState::Member, &members(up)).unwrap_or_default();
         assert_eq!(problem(Some(1), &[true, false, true]), "");
-        // Before anything else, the others are to be asked.
+        // The message advises the operator to check the other nodes first.
         let with_hint = |text: &str| format!("{text}. {CHECK_OTHER_NODES}");
         assert_eq!(
             problem(Some(1), &[true, false, false]),

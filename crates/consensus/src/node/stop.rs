@@ -1,4 +1,4 @@
-//! How a node stops.
+//! Node shutdown.
 
 use std::time::Duration;
 
@@ -9,11 +9,10 @@ use super::{Node, RaftInstance};
 use crate::leader::transfer::transfer_before_shutdown;
 use crate::types::StopReason;
 
-/// The longest time that one step of a shutdown may take.
 const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Returns why the node stopped, once it has: by itself, or by [`Node::shutdown`].
+    /// Waits until the node has stopped, either by itself or through [`Node::shutdown`], and returns the reason.
     pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.instance.stopped.subscribe();
         match stopped.wait_for(Option::is_some).await {
@@ -22,16 +21,16 @@ impl Node {
         }
     }
 
-    /// Makes another node the leader if this one leads. Call it before [`Node::shutdown`], while this node still
-    /// serves. It returns after a short time even if no other node leads.
+    /// Transfers leadership if this node is the leader. Call this before [`Node::shutdown`], while the node is still
+    /// serving. Returns after a short timeout even if no other node has taken over.
     pub async fn transfer_before_shutdown(&self) {
         let instance = self.instance();
         transfer_before_shutdown(&instance.leadership).await;
     }
 
-    /// Stops taking calls, writes a last checkpoint and closes the log. Each step takes a bounded time.
+    /// Stops accepting requests, writes a final checkpoint and closes the log. Each step has a timeout.
     ///
-    /// The data folder is free for another start once every clone of this handle is dropped.
+    /// The data directory is unlocked once every clone of this handle has been dropped.
     pub async fn shutdown(&self) {
         self.shutdown_boxed().await;
     }
@@ -48,7 +47,7 @@ impl Node {
         if raft.is_err() {
             tracing::warn!("timed out waiting for Raft to stop");
         }
-        // A snapshot that waits for a peer keeps the checkpoint open.
+        // A snapshot that is being kept for a peer holds the checkpoint open.
         instance.snapshots.transfers.clear();
         failpoint!("stop::checkpoint::before", pass);
         match tokio::time::timeout(SHUTDOWN_STEP_TIMEOUT, instance.checkpointer.finish()).await {

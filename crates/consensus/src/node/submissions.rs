@@ -1,7 +1,7 @@
-//! Many operations of one caller at once. They are sent as they come, and answered in batches.
+//! Pipelines many operations from one caller. They are sent as they arrive, and their results are returned in batches.
 //!
-//! [`Node::submit`] is for a single operation: each call has a future, a timer and a watch of the leader. A stream with
-//! hundreds of operations has one of each here.
+//! [`Node::submit`] needs a future, a timer and a leader watch for each operation. Here, a stream with hundreds of
+//! operations shares one of each.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -21,16 +21,16 @@ use crate::leader::queue::{ProposalResult, Reply, ResultChannel, ResultSender};
 use crate::types::SubmitError;
 use crate::types::clock::{deadline_after, time_until};
 
-/// The most fates that are taken in at once.
+/// The maximum number of results that are received in one batch.
 const RESULT_BATCH_MAX: usize = 1_024;
 
-/// The name that the caller gave to an operation, and what became of it.
+/// The caller's tag for an operation, and the operation's result.
 pub type Completion<T> = (T, Result<SubmitOutcome, SubmitError>);
 
-/// The operations of one caller that are under way. `T` is the name that the caller gives to an operation, and gets
-/// back with the answer.
+/// The in-flight operations of one caller. `T` is a tag that the caller attaches to each operation and gets back with
+/// its result.
 ///
-/// If this is dropped, the operations may still take effect, and no answer comes.
+/// If this is dropped, the operations may still take effect, but their results are lost.
 pub struct Submissions<T> {
     node: Node,
     leader: watch::Receiver<Option<u64>>,
@@ -38,7 +38,7 @@ pub struct Submissions<T> {
     channel: Arc<ResultChannel>,
     results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
     result_buffer: Vec<(u64, ProposalResult)>,
-    /// Operations that need more than their first send.
+    /// Operations that could not be completed with a single immediate send.
     slow_path: FuturesUnordered<Pin<Box<dyn Future<Output = Completion<T>> + Send>>>,
     /// Fires no later than the earliest deadline.
     deadline_timer: Pin<Box<Sleep>>,
@@ -53,7 +53,7 @@ struct SentCommand<T> {
 }
 
 impl Node {
-    /// Returns an empty set of operations, for a caller that has many under way.
+    /// Returns an empty pipeline, for a caller that keeps many operations in flight.
     #[must_use]
     pub fn submissions<T: Send + 'static>(&self) -> Submissions<T> {
         let (channel, results) = ResultChannel::new();
@@ -71,19 +71,18 @@ impl Node {
 }
 
 impl<T: Send + 'static> Submissions<T> {
-    /// How many operations are under way.
+    /// Returns the number of operations in flight.
     #[must_use]
     pub fn len(&self) -> usize {
         self.in_flight.len + self.slow_path.len()
     }
 
-    /// Whether no operation is under way.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Submits an operation, as [`Node::submit_as`] does.
+    /// Submits an operation, like [`Node::submit_as`].
     pub fn submit(&mut self, tag: T, principal: Option<Principal>, operation: Operation, deadline: Instant) {
         let instance = self.node.instance();
         let leader = *self.leader.borrow();
@@ -109,7 +108,7 @@ impl<T: Send + 'static> Submissions<T> {
 
     fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {
         let sent = self.in_flight.take(sequence);
-        // Commands below this number that still wait for an entry are no longer needed.
+        // Queued commands with a lower sequence number are no longer needed.
         self.channel.done_below.store(self.in_flight.first_sequence, Ordering::Relaxed);
         sent
     }
@@ -120,13 +119,13 @@ impl<T: Send + 'static> Submissions<T> {
         sequences.into_iter().filter_map(|sequence| self.take(sequence)).collect()
     }
 
-    /// Submits an operation that has to wait for something before it can be sent.
+    /// Submits an operation that cannot be sent immediately.
     fn submit_slow_path(&mut self, tag: T, principal: Option<Principal>, operation: Operation, deadline: Instant) {
         let node = self.node.clone();
         self.slow_path.push(Box::pin(async move { (tag, node.submit_as(principal, operation, deadline).await) }));
     }
 
-    /// Sends an operation again, after a pause or at once.
+    /// Resends an operation, after a delay if `pause` is set.
     fn resend(&mut self, sent: SentCommand<T>, maybe_applied: bool, pause: bool) {
         let instance = Arc::clone(self.node.instance());
         self.slow_path.push(Box::pin(async move {
@@ -135,15 +134,15 @@ impl<T: Send + 'static> Submissions<T> {
         }));
     }
 
-    /// Waits until the answers to some operations are known, and adds all of these to `settled`. It is safe to drop the
-    /// future. While no operation is under way, it waits for ever.
+    /// Waits until at least one operation has completed, and appends the completed operations to `completions`. Cancel
+    /// safe. Never returns if no operation is in flight.
     pub async fn wait_for_completions(&mut self, completions: &mut Vec<Completion<T>>) {
         while completions.is_empty() {
             tokio::select! {
                 biased;
                 _ = self.results.recv_many(&mut self.result_buffer, RESULT_BATCH_MAX) => self.handle_results(completions),
                 Some(other) = self.slow_path.next(), if !self.slow_path.is_empty() => completions.push(other),
-                // This channel closes when this node stops. Before that, it tells that there is no leader.
+                // This channel closes when the node stops, but it first reports that there is no leader.
                 Ok(()) = self.leader.changed() => self.handle_leader_change(),
                 () = &mut self.deadline_timer, if self.in_flight.len > 0 => self.fail_overdue(completions),
             }
@@ -153,7 +152,7 @@ impl<T: Send + 'static> Submissions<T> {
     fn handle_results(&mut self, completions: &mut Vec<Completion<T>>) {
         let mut buffer = std::mem::take(&mut self.result_buffer);
         for (sequence, result) in buffer.drain(..) {
-            // An operation that is no longer here went on without this answer.
+            // The operation has already been resent or has timed out.
             let Some(sent) = self.take(sequence) else { continue };
             match self.node.instance().next_step(&sent.command, result, sent.deadline, false) {
                 NextStep::Respond(response) => completions.push((sent.tag, response)),
@@ -163,7 +162,8 @@ impl<T: Send + 'static> Submissions<T> {
         self.result_buffer = buffer;
     }
 
-    /// Sends again what went to a former leader. It may be in the log of that leader, and its answer may never come.
+    /// Resends the operations that were sent to a former leader. They may be in that leader's log, and their results
+    /// may never arrive.
     fn handle_leader_change(&mut self) {
         let leader = *self.leader.borrow_and_update();
         for sent in self.take_matching(|sent| Some(sent.leader) != leader) {
@@ -180,7 +180,7 @@ impl<T: Send + 'static> Submissions<T> {
     }
 }
 
-/// Operations that were sent, by number, from the first one that is still under way.
+/// The sent operations by sequence number, starting with the oldest one that is still in flight.
 struct SendWindow<T> {
     first_sequence: u64,
     slots: VecDeque<Option<SentCommand<T>>>,
@@ -200,7 +200,7 @@ impl<T> SendWindow<T> {
         self.first_sequence + self.slots.len() as u64 - 1
     }
 
-    /// None if the operation was taken out before.
+    /// Returns `None` if the operation has already been removed.
     fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {
         let index = usize::try_from(sequence.checked_sub(self.first_sequence)?).ok()?;
         let sent = self.slots.get_mut(index)?.take()?;

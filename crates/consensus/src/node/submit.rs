@@ -1,4 +1,4 @@
-//! How an operation gets from this node to the leader's proposer.
+//! Submits an operation from this node to the leader's proposer.
 
 use std::sync::atomic::Ordering;
 
@@ -15,21 +15,21 @@ use crate::leader::queue::{COMMAND_BYTES_MAX, PENDING_MAX, Proposal, ProposalRes
 use crate::types::clock::{deadline_after, time_until};
 use crate::types::{Member, ReadError, SubmitError};
 
-/// What follows for a caller from the fate of its command.
+/// The action to take after receiving a command's result.
 pub(super) enum NextStep {
-    /// The call is over.
+    /// Return this result to the caller.
     Respond(Result<SubmitOutcome, SubmitError>),
-    /// The command is sent again, after a pause.
+    /// Resend the command after a delay.
     Resend {
-        /// This send may still take effect.
+        /// Whether the attempt that just ended may still take effect.
         in_doubt: bool,
     },
 }
 
 impl Node {
-    /// Submits one operation of this node itself and waits for its outcome, until `deadline` at most.
+    /// Submits an operation on this node's own behalf, and waits until `deadline` for its outcome.
     ///
-    /// A follower forwards the operation to the leader. Without a leader the operation is held for a bounded time.
+    /// A follower forwards the operation to the leader. If there is no leader, the call waits a bounded time for one.
     /// Dropping the future does not undo the operation.
     pub fn submit(
         &self,
@@ -39,10 +39,10 @@ impl Node {
         self.submit_as(None, operation, deadline).map(|submitted| submitted?.into_certain())
     }
 
-    /// As [`Node::submit`], for a client. An ambiguous outcome is left to the caller.
+    /// Like [`Node::submit`], but on behalf of a client. The caller must handle an ambiguous outcome.
     ///
-    /// `caller` is what the client has proved to be. None: nothing, so it has no more rights than anybody. An
-    /// operation that the client is not allowed costs no log entry.
+    /// `principal` is the client's authenticated identity, or `None` for an anonymous client, which has only the rights
+    /// granted to everyone. An unauthorized operation is denied without a log entry.
     pub fn submit_as(
         &self,
         principal: Option<Principal>,
@@ -51,8 +51,8 @@ impl Node {
     ) -> impl Future<Output = Result<SubmitOutcome, SubmitError>> + Send + '_ {
         let required_level = operation.level();
         let may_be_denied = self.state().check_submission(principal.as_ref(), &operation).is_err();
-        // The command is encoded before the first poll. There are very many of these futures, and they are smaller
-        // without the operation.
+        // Encode the command before the first poll. Many of these futures exist at the same time, and they are smaller
+        // if they do not hold the operation.
         let command = self.instance.encode(principal, operation, deadline);
         async move {
             if required_level > self.instance.published.current_level()
@@ -68,8 +68,8 @@ impl Node {
         }
     }
 
-    /// Refuses an operation that needs a higher format level than the cluster has. This node may not know yet that the
-    /// level was raised, so it catches up before it refuses.
+    /// Rejects an operation that requires a higher format level than the cluster has. This node may not have applied a
+    /// recent level change, so it catches up first.
     async fn check_level(&self, required_level: u32, deadline: Instant) -> Result<Option<Rejection>, SubmitError> {
         let published = &self.instance.published;
         self.catch_up(deadline).await?;
@@ -77,7 +77,7 @@ impl Node {
         if required_level <= level {
             Ok(None)
         } else if self.state().cluster().is_none() {
-            // The level is known once the cluster is founded.
+            // The level is unknown until the cluster is bootstrapped.
             Ok(Some(Rejection::NotFounded))
         } else {
             Err(SubmitError::LevelTooLow { needed: required_level, level })
@@ -113,8 +113,8 @@ impl RaftInstance {
         SubmitError::Denied(Box::new(self.published.state.read().operation_denial(principal.as_ref(), why, operation)))
     }
 
-    /// Decides what follows from `fate`, for a caller that waits until `deadline`. `maybe_sent` says whether an earlier
-    /// send may have taken effect.
+    /// Determines the next step after `result`, for a caller that waits until `deadline`. `maybe_applied` is true if an
+    /// earlier attempt may have taken effect.
     pub(super) fn next_step(
         &self,
         command: &Bytes,
@@ -127,18 +127,19 @@ impl RaftInstance {
                 NextStep::Respond(self.interpret_outcome(command, SubmitOutcome::new(outcome, maybe_applied), deadline))
             }
             ProposalResult::Busy => NextStep::Respond(Err(SubmitError::Busy { pending: PENDING_MAX })),
-            // The command is in no log. If the level was too low there, this node has applied the entry that raised it,
-            // and the leader soon will.
+            // The command was not proposed. If the leader's level was too low, this node has already applied the entry
+            // that raises it, and the leader soon will.
             ProposalResult::NotLeader | ProposalResult::LevelTooLow => NextStep::Resend { in_doubt: false },
             ProposalResult::Unknown => NextStep::Resend { in_doubt: true },
         }
     }
 
-    /// Turns an outcome into the answer for a caller that waits until `deadline`.
+    /// Converts an outcome into the result for a caller that waits until `deadline`.
     ///
-    /// A command can come too late although its caller still has time. Then this node counted from a moment that was
-    /// long past for the other nodes, as after a partition. It must not give the command more time by itself: it may
-    /// have been suspended since it took the call, and the caller may have gone on elsewhere.
+    /// A command can be rejected as too late even though its caller still has time. This happens when this node
+    /// computed `not_after` from a stale log time, for example after a partition. The node must not extend the deadline
+    /// and retry by itself: it may have been suspended since it accepted the request, and the client may have moved on
+    /// to another node.
     fn interpret_outcome(
         &self,
         command: &Bytes,
@@ -185,8 +186,8 @@ impl RaftInstance {
         Ok(command)
     }
 
-    /// Submits an encoded command. `maybe_sent` says that an earlier send may have taken effect. With `pause` it waits
-    /// first, because the leader was not ready for the earlier send.
+    /// Submits an encoded command. `maybe_applied` is true if an earlier attempt may have taken effect. If `pause` is
+    /// set, sleeps first, because the leader was not ready for the earlier attempt.
     pub(super) async fn submit_encoded(
         &self,
         command: &Bytes,
@@ -206,8 +207,8 @@ impl RaftInstance {
         }
     }
 
-    /// Tries one leader after the other until an outcome comes back. Every command names what it acts on (request id,
-    /// token, lease), so it does no harm to send it again.
+    /// Retries with successive leaders until an outcome arrives. Resending is safe, because every command identifies
+    /// its target by request id, token or lease.
     async fn submit_with_retries(
         &self,
         command: &Bytes,
@@ -226,11 +227,11 @@ impl RaftInstance {
                 Box::pin(self.sleep_before_retry(deadline)).await?;
                 continue;
             }
-            // Once this node stops it knows no leader, so this wait ends then, too.
+            // A node that stops clears its leader, so this wait also ends on shutdown.
             let leader_changed = async { known.wait_for(|known| *known != Some(leader)).await.map(drop) };
             tokio::select! {
                 biased;
-                // A reply that was dropped says nothing about the command.
+                // A dropped reply means that the outcome is unknown.
                 result = result => match self.next_step(command, result.unwrap_or(ProposalResult::Unknown), deadline, *maybe_applied) {
                     NextStep::Respond(answer) => return answer,
                     NextStep::Resend { in_doubt } => {
@@ -250,7 +251,7 @@ impl RaftInstance {
         }
     }
 
-    /// Sends a command to a leader. Returns false if openraft now knows another leader, or none.
+    /// Sends a command to `leader`. Returns false if openraft no longer considers that node the leader.
     pub(super) fn send(&self, leader: u64, command: &Bytes, reply: impl FnOnce() -> Reply) -> bool {
         if leader == *self.raft.node_id() {
             self.proposer.propose(Proposal { command: command.clone(), reply: reply() });
@@ -308,12 +309,12 @@ mod tests {
         })
     }
 
-    /// Its node had not heard of anything for longer than the call may take, so its clock stood.
+    /// Simulates a node that was out of contact for longer than the request's timeout, so that its log time is stale.
     #[tokio::test]
     async fn command_with_stale_deadline_is_not_retried_by_node() {
         let dir = TempDir::new().unwrap();
         let (node, _) = testing::start(dir.path()).await;
-        // With a lease time goes on.
+        // Log time advances only while there is a lease.
         node.submit(open(1), deadline_after(TEST_TIMEOUT)).await.unwrap();
         let mut applied = node.applied();
         let time_advanced = applied.wait_for(|_| node.state().now() > LogTime(0));
@@ -327,7 +328,8 @@ mod tests {
         node.shutdown().await;
     }
 
-    /// Seed 746 of the simulation: a release took effect, and its caller was told that its token is unknown.
+    /// Found by simulation seed 746: a release took effect, but the client got an "unknown access token" error from the
+    /// retry.
     #[tokio::test]
     async fn denial_after_resend_is_unknown_outcome() {
         let dir = TempDir::new().unwrap();

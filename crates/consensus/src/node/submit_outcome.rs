@@ -7,11 +7,10 @@ use leasehold_state_machine::{Outcome, Rejection, RenewOutcome, SetValueOutcome}
 
 use crate::types::SubmitError;
 
-/// The outcome of a submitted operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum SubmitOutcome {
-    /// The outcome is true of all attempts together.
+    /// The outcome accounts for all attempts.
     Certain(Outcome),
     /// The last attempt had no effect, or only a partial one, and an earlier attempt may have been applied. The caller
     /// must either determine what that attempt did, or return [`SubmitError::FateUnknown`].
@@ -19,7 +18,7 @@ pub enum SubmitOutcome {
 }
 
 impl SubmitOutcome {
-    /// Classifies the outcome of the last attempt. `in_doubt`: an earlier attempt has an unknown outcome.
+    /// Classifies the outcome of the last attempt. `in_doubt` is true if an earlier attempt has an unknown outcome.
     pub(super) fn new(outcome: Outcome, in_doubt: bool) -> Self {
         if in_doubt && may_hide_earlier_effect(&outcome) { Self::Ambiguous(outcome) } else { Self::Certain(outcome) }
     }
@@ -57,14 +56,14 @@ fn may_hide_earlier_effect(outcome: &Outcome) -> bool {
     }
 }
 
-/// Whether the rejection proves that no earlier attempt has a lasting effect.
+/// Returns whether the rejection proves that no earlier attempt has had a lasting effect.
 fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
     match rejection {
         // Checked only for a request that has had no effect so far (M22).
         Rejection::LimitReached { .. }
         | Rejection::LimitConflict { .. }
         | Rejection::Quiet { .. }
-        // The same for every earlier attempt.
+        // Every earlier attempt would have been rejected in the same way.
         | Rejection::NotFounded
         | Rejection::WrongToken { .. }
         | Rejection::BodyMismatch

@@ -1,4 +1,4 @@
-//! The tasks that run for as long as a node does.
+//! The node's background tasks.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use crate::types::StopReason;
 use crate::types::runtime::{spawn, spawn_blocking};
 
 impl RaftInstance {
-    /// Answers peers for as long as the node runs.
+    /// Serves peer requests until the node stops.
     pub(super) fn serve_peers(self: &Arc<Self>, listener: Listener) {
         let instance = Arc::downgrade(self);
         let serving = self.peer_listener.clone().serve(listener, self.shutdown.clone());
@@ -45,7 +45,7 @@ impl RaftInstance {
         NodeRemover { changes: Arc::clone(&self.membership_changer), transport: Arc::clone(&self.transport) }
     }
 
-    /// What answers peers under the present Raft id.
+    /// Builds the peer service for the current Raft id.
     pub(super) fn peer_service(&self) -> PeerService {
         let monitor = LeaderMonitor {
             raft: self.raft.clone(),
@@ -90,8 +90,8 @@ impl RaftInstance {
         }
     }
 
-    /// Starts the tasks that find the cluster and its changes, write checkpoints and snapshots, bound the log, compare
-    /// tables, and notice when openraft has stopped.
+    /// Spawns the tasks that bootstrap the cluster, track its membership, write checkpoints and snapshots, compact the
+    /// log, run the integrity checks, and detect that openraft has stopped.
     pub(super) fn spawn_tasks(self: &Arc<Self>) {
         let links = [self.spawn_prober(), self.spawn_leader_priority_task()];
         let instance = Arc::clone(self);
@@ -146,8 +146,8 @@ impl RaftInstance {
 
         let instance = Arc::clone(self);
         let raft_exit_task = spawn(async move {
-            // These metrics end with openraft, as all do, and they change seldom. Those that tell why it stopped change
-            // with every entry.
+            // All metrics channels close when openraft stops. Watch the server metrics, which rarely change. The full
+            // metrics have the reason for the stop, but change with every entry.
             let mut raft = instance.raft.server_metrics();
             loop {
                 tokio::select! {
@@ -171,7 +171,7 @@ impl RaftInstance {
         let snapshot_task = spawn(async move {
             let wanted = || instance.stop.run_until_cancelled(instance.snapshots.requested.notified());
             while wanted().await.is_some() {
-                // This fails only once openraft has stopped.
+                // This fails only if openraft has stopped.
                 let _ = instance.raft.trigger().snapshot().await;
             }
         });
@@ -207,7 +207,7 @@ impl RaftInstance {
         self.tasks.lock().extend(links.into_iter().chain(cluster).chain(others).chain(data));
     }
 
-    /// Spawns a task that is cancelled when these parts stop.
+    /// Spawns a task that is canceled when this instance stops.
     fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let stop = self.stop.clone();
         spawn(async move {
@@ -230,7 +230,7 @@ impl RaftInstance {
         self.spawn_until_stopped(priority::run(Arc::clone(&self.leadership), self.options.leader_priority))
     }
 
-    /// Finds nodes of other clusters where this one is expected, or the cluster that took its place.
+    /// Spawns the task that detects foreign nodes, and any cluster that has replaced this one.
     fn spawn_foreign_cluster_detector(&self) -> JoinHandle<()> {
         let detector = ForeignClusterDetector {
             raft: self.raft.clone(),
@@ -244,7 +244,7 @@ impl RaftInstance {
         self.spawn_until_stopped(detector.run())
     }
 
-    /// Compares the tables of this node with those of its peers, and stops this node if its own are wrong.
+    /// Spawns the task that compares state hashes with the peers, and stops this node if it has diverged.
     fn spawn_divergence_detector(self: &Arc<Self>) -> JoinHandle<()> {
         let (raft, published) = (self.raft.clone(), Arc::clone(&self.published));
         let detector =
@@ -258,17 +258,17 @@ impl RaftInstance {
         })
     }
 
-    /// Stops this node once a node of another cluster says that it took the place of this one's.
+    /// Stops this node once another cluster is reported to have replaced this one.
     fn stop_on_cluster_replaced(self: &Arc<Self>) -> JoinHandle<()> {
         self.stop_on_signal(self.replaced_reason.subscribe(), StopMarker::Retired, StopReason::Identity)
     }
 
-    /// Stops this node once the cluster has gone on without the last entries that it has applied.
+    /// Stops this node once the cluster has continued without the latest entries that this node applied.
     fn stop_on_log_conflict(self: &Arc<Self>) -> JoinHandle<()> {
         self.stop_on_signal(self.conflict_reason.subscribe(), StopMarker::LogConflict, StopReason::LogConflict)
     }
 
-    /// Marks the data folder and stops this node once `cause` is set.
+    /// Writes a stop marker and stops this node once `cause` is set.
     fn stop_on_signal(
         self: &Arc<Self>,
         mut cause: watch::Receiver<Option<String>>,
@@ -286,7 +286,7 @@ impl RaftInstance {
         })
     }
 
-    /// Finds out whether this node has forgotten what it promised to others.
+    /// Spawns the task that checks whether this node has lost votes or entries that it acknowledged.
     fn spawn_rollback_check(&self) -> JoinHandle<()> {
         let check = RollbackCheck {
             raft: self.raft.clone(),
@@ -298,8 +298,8 @@ impl RaftInstance {
         self.spawn_until_stopped(check.run())
     }
 
-    /// Marks the data folder. This node answers nothing from here on. The process may end as soon as it hears the
-    /// reason, so the mark comes before that.
+    /// Stops serving and writes a stop marker to the data directory. Must be called before the stop reason is
+    /// published, because the process may exit as soon as it is.
     async fn mark_unusable(&self, stop_marker: StopMarker, message: &str) {
         self.shutdown.cancel();
         let (data_dir, text) = (self.options.data_dir.clone(), message.to_owned());

@@ -1,4 +1,4 @@
-//! Makes the node that an operator names the leader, or the best follower.
+//! Transfers leadership at an operator's request, to a given node or to the best follower.
 
 use leasehold_proto::peer as pb;
 use tokio::time::Instant;
@@ -10,72 +10,61 @@ use crate::node::status::{NodeState, dedup_by_node};
 use crate::transport::ConnectionPurpose;
 use crate::types::{Member, RaftId, ReadError, format_nodes, node_number};
 
-/// The most entries that the next leader may lack. While it takes them, nothing new is written.
+/// The maximum number of entries by which the successor may lag. Writes are paused while it catches up.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// What became of the leadership. Nodes are named by their numbers, as everywhere here.
+/// The result of a leadership transfer. As everywhere in this module's API, nodes are identified by node number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderChange {
-    /// The leader now.
+    /// The current leader.
     pub leader: u64,
-    /// The leader before. It may be the same.
+    /// The previous leader, which may be the same node.
     pub previous: u64,
 }
 
-/// Why the leadership was not transferred.
+/// An error from transferring leadership.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransferLeaderError {
     /// No node has this number.
     #[error("the cluster has no node {node}; its members are {}", format_nodes(.members))]
     UnknownNode {
-        /// The number that was asked for.
+        /// The requested node number.
         node: u64,
-        /// The numbers that there are.
+        /// The node numbers of all members.
         members: Vec<u64>,
     },
     /// There is no other member.
     #[error("the cluster has no other node that could become the leader")]
     SingleNode,
-    /// The node does not answer.
+    /// The target node did not respond.
     #[error("node {node} is unreachable, so it cannot become the leader")]
-    Unreachable {
-        /// Its id.
-        node: u64,
-    },
-    /// The node has no vote.
+    Unreachable { node: u64 },
     #[error("node {node} is not a voter, so it cannot become the leader")]
-    NotVoter {
-        /// Its id.
-        node: u64,
-    },
-    /// The node has not caught up.
+    NotVoter { node: u64 },
+    /// The target node lags too far behind the leader.
     #[error(
         "node {node} is {behind} entries behind the leader (maximum: {LAG_ENTRIES_MAX}): wait until it has caught up"
     )]
     Lagging {
-        /// Its id.
         node: u64,
-        /// How many entries it lacks.
+        /// The lag, in entries.
         behind: u64,
     },
-    /// The build of the leader is too old.
+    /// The leader's build is too old to support the request.
     #[error(
         "node {leader} is the leader, but its build cannot transfer leadership on request: stop it to trigger a \
          transfer"
     )]
-    Unsupported {
-        /// The leader.
-        leader: u64,
-    },
+    Unsupported { leader: u64 },
     /// The node did not become the leader in time.
     #[error("node {node} did not take over in time; {}", describe_leader(*.leader))]
     Failed {
-        /// The node that was to lead.
+        /// The target node.
         node: u64,
-        /// The leader now, if one is known.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// There is no leader.
+    /// No leader could be confirmed.
     #[error(transparent)]
     Read(#[from] ReadError),
 }
@@ -87,7 +76,7 @@ fn describe_leader(leader: Option<u64>) -> String {
     )
 }
 
-/// Chooses the next leader: `asked`, or the follower that has applied most.
+/// Chooses the next leader: `requested`, or by default the follower with the highest applied index.
 fn choose_successor(requested: Option<u64>, leader: u64, members: &[NodeState]) -> Result<u64, TransferLeaderError> {
     if requested == Some(leader) {
         return Ok(leader);
@@ -107,21 +96,21 @@ fn choose_successor(requested: Option<u64>, leader: u64, members: &[NodeState]) 
             || TransferLeaderError::UnknownNode { node, members: members.iter().map(|member| member.id).collect() };
         return check_eligible(members.iter().find(|member| member.id == node).ok_or_else(unknown)?);
     }
-    // If none can lead, the error is about the one that is nearest to it.
+    // If no follower is eligible, the error describes the best one.
     let followers = members.iter().filter(|member| member.id != leader);
     let best = followers.max_by_key(|member| (member.is_up && member.is_voter, member.applied));
     check_eligible(best.ok_or(TransferLeaderError::SingleNode)?)
 }
 
 impl Node {
-    /// Makes node `to` the leader, or the best follower. The leader holds new commands meanwhile, for a short time at
-    /// most. Their callers notice only that.
+    /// Transfers leadership to node `to`, or by default to the best follower. New commands are paused briefly during
+    /// the transfer, so clients see only a short delay.
     pub async fn transfer_leader(
         &self,
         to: Option<u64>,
         deadline: Instant,
     ) -> Result<LeaderChange, TransferLeaderError> {
-        // After this, the leader that this node knows does lead.
+        // The barrier confirms that the known leader is still the leader.
         self.read_barrier(deadline).await?;
         let instance = self.instance();
         let Some((leader_id, member)) = instance.leadership.current_leader() else {
@@ -146,7 +135,7 @@ impl Node {
 }
 
 impl RaftInstance {
-    /// Tells `leader` to make `to` the leader. Returns who leads then, if that is known.
+    /// Requests that `leader` transfer leadership to `to`. Returns the leader afterward, if known.
     async fn request_transfer(
         &self,
         leader: RaftId,
@@ -194,7 +183,7 @@ mod tests {
         assert_eq!(choose_successor(Some(1), 1, &members[..1]), Ok(1));
     }
 
-    /// openraft takes no more entries once a transfer has begun, so this one must not begin.
+    /// openraft accepts no more entries once a transfer has started, so this transfer must not start.
     #[tokio::test]
     async fn leader_keeps_serving_if_successor_does_not_catch_up() {
         let dir = tempfile::tempdir().unwrap();

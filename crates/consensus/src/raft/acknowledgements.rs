@@ -1,7 +1,7 @@
-//! What other nodes have promised this one: votes, and entries that they have on disk.
+//! Records what each peer has acknowledged to this node: votes, and entries that it has stored on disk.
 //!
-//! A node whose data folder was replaced by an older copy has forgotten its promises. Others can tell it
-//! (`lead::rollback_guard`).
+//! A node whose data directory was rolled back has lost its own record of these. It retrieves them from its peers
+//! (`integrity::rollback`).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::transport::convert::{self, MalformedMessage};
 use crate::types::{LeaderId, LogId, RaftId, Vote};
 
-/// The greatest vote that a node gave, and the last entry that it acknowledged to that leader.
+/// The highest vote that a node has granted, and the last entry that it acknowledged to that leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Acknowledged {
     pub(crate) leader_id: LeaderId,
@@ -30,7 +30,7 @@ impl Acknowledged {
     }
 }
 
-/// The promises of all nodes that this one has asked for votes, or sent entries to, since it started.
+/// The acknowledgements of every peer that has voted for this node or stored its entries since this node started.
 #[derive(Debug, Default)]
 pub(crate) struct PeerAcks(Mutex<BTreeMap<RaftId, Acknowledged>>);
 
@@ -41,7 +41,7 @@ impl PeerAcks {
         *entry = (*entry).max(ack);
     }
 
-    /// What a node has promised, as it is told that.
+    /// Returns a peer's latest acknowledgement, in the form in which it is reported back to that peer.
     pub(crate) fn get(&self, node: RaftId) -> Option<pb::Promise> {
         self.0.lock().get(&node).copied().map(Acknowledged::to_pb)
     }

@@ -1,4 +1,4 @@
-//! openraft's configuration, made from a node's options.
+//! Builds openraft's configuration from a node's options.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use openraft::{Config, SnapshotPolicy};
 use crate::options::Tuning;
 use crate::types::StartError;
 
-/// Enough for some million locks, over a slow network and to a busy disk. A transfer that stands still ends sooner,
-/// because each chunk has a time-out of its own.
+/// Enough for a few million locks over a slow network to a busy disk. A stalled transfer fails sooner, because each
+/// chunk has its own timeout.
 const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 const ENTRIES_PER_APPEND_MAX: u64 = 64;
 const PURGE_BATCH: u64 = 256;
-/// How many commands may wait for the applier. Nearly all of them say to apply a range of entries. When the queue is
-/// full, openraft's core waits for room and answers neither votes nor heartbeats. So a follower that is behind with
-/// applying must never find it full.
+/// The capacity of the applier's command queue. Almost every command applies a range of entries. When the queue is
+/// full, openraft's core blocks and responds to neither vote requests nor heartbeats, so the queue must never fill up
+/// on a follower that is slow to apply.
 const APPLY_QUEUE_CAPACITY: u64 = 1 << 20;
 
 pub(crate) fn build_config(tuning: &Tuning) -> Result<Arc<Config>, StartError> {
@@ -33,11 +33,10 @@ pub(crate) fn build_config(tuning: &Tuning) -> Result<Arc<Config>, StartError> {
         purge_batch_size: PURGE_BATCH,
         state_machine_channel_size: Some(APPLY_QUEUE_CAPACITY),
         enable_pre_vote: Some(true),
-        // With `true`, a restarted leader would go on under its old leader id, with a log time that it no longer knows.
+        // With `true`, a restarted leader would resume under its old leader id, although it has lost track of log time.
         enable_leader_restore: Some(false),
-        // A follower may have less than it acknowledged, because an operator put an older copy of its data folder back.
-        // This lets the leader send it the log anew. Otherwise the leader would send what follows the missing part, for
-        // ever.
+        // A follower may have fewer entries than it acknowledged if its data directory was rolled back. This lets the
+        // leader resend them. Otherwise the leader would keep sending the entries after the gap forever.
         allow_log_reversion: Some(true),
         quorum_loss_probe_interval: Some(2 * election_max),
         ..Config::default()

@@ -1,7 +1,7 @@
-//! Heartbeats: a leader asks whether a peer still follows it.
+//! Heartbeats, with which a leader checks that a peer still follows it.
 //!
-//! All heartbeats to one peer go on one stream that stays open. openraft asks for a new stream for each heartbeat. To
-//! open these was most of what an idle cluster did.
+//! All heartbeats to a peer share one long-lived stream. openraft requests a new stream for each heartbeat, and opening
+//! those streams would be most of an idle cluster's work.
 
 use std::sync::Arc;
 
@@ -17,8 +17,9 @@ use crate::raft::network::{APPEND_TIMEOUT, PeerLink, Rpc, unreachable_error};
 use crate::raft::peer_stats::PeerStats;
 use crate::types::{TypeConfig, histogram};
 
-/// The stream, with nothing under way on it. To send, a caller takes this, and gives it back with the answer. If the
-/// caller gives up in between, the stream ends. So no later heartbeat gets the answer of this one.
+/// A heartbeat stream to one peer. A caller takes ownership of it to send a heartbeat, and puts it back after the
+/// response. If the caller is canceled in between, the stream is dropped, so a later heartbeat never receives this
+/// one's response.
 pub(crate) struct HeartbeatStream {
     requests: mpsc::Sender<AppendEntriesRequest<TypeConfig>>,
     responses: tonic::Streaming<leasehold_proto::peer::AppendResponse>,
@@ -29,7 +30,8 @@ pub(crate) struct HeartbeatStream {
 }
 
 impl HeartbeatStream {
-    /// Opens the stream with the first heartbeat already on it. So both answers take one round trip.
+    /// Opens the stream with the first heartbeat already queued, so that opening and the first response take a single
+    /// round trip.
     pub(crate) async fn open(link: &PeerLink, first: AppendEntriesRequest<TypeConfig>) -> Rpc<Self> {
         let sent_at = histogram::now();
         let (requests, receiver) = mpsc::channel(1);
@@ -40,13 +42,12 @@ impl HeartbeatStream {
         Ok(Self { requests, responses, tracker, sent_at, stats: link.stats() })
     }
 
-    /// Sends another heartbeat.
     pub(crate) async fn send(&mut self, heartbeat: AppendEntriesRequest<TypeConfig>) -> Rpc<()> {
         self.sent_at = histogram::now();
         self.requests.send(heartbeat).await.map_err(|_| stream_closed_error())
     }
 
-    /// Waits for the answer to the last heartbeat.
+    /// Waits for the response to the last heartbeat.
     pub(crate) async fn next_response(&mut self) -> Rpc<StreamAppendResult<TypeConfig>> {
         let response =
             self.tracker.next_response(&mut self.responses).await.unwrap_or_else(|| Err(stream_closed_error()));

@@ -12,7 +12,7 @@ pub(crate) fn latest(raft: &Raft) -> Arc<StoredMembership> {
     Arc::clone(&raft.server_metrics().borrow_watched().membership_config)
 }
 
-/// All voters and learners, including this node.
+/// Returns all voters and learners, including this node.
 pub(crate) fn members(raft: &Raft) -> Vec<(RaftId, Member)> {
     latest(raft).nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
@@ -21,7 +21,7 @@ pub(crate) fn voter_node_numbers(raft: &Raft) -> BTreeSet<u64> {
     latest(raft).voter_ids().map(node_number).collect()
 }
 
-/// All voters and learners except this node.
+/// Returns all voters and learners except this node.
 pub(crate) fn peers(raft: &Raft) -> Vec<(RaftId, Member)> {
     members(raft).into_iter().filter(|(id, _)| id != raft.node_id()).collect()
 }

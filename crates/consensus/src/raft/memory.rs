@@ -1,23 +1,23 @@
-//! Who has memory for more locks.
+//! Tracks whether any voter is out of memory.
 //!
-//! All nodes hold the same locks. So the voter with the least memory decides how many there can be: the kernel would
-//! kill it, again after each start. A follower tells its leader in the answers to appends. The leader tells all
-//! followers in the appends, and then all of them refuse new locks.
+//! All nodes store the same locks, so the voter with the least memory limits their number. Beyond that limit, the
+//! kernel would kill it after every restart. Followers report their status in append responses. The leader passes it on
+//! to all followers in its appends, and all nodes then reject new locks.
 //!
-//! Nodes of older builds say nothing, and count as having enough. So does a node that is silent.
+//! Nodes that run older builds or are unresponsive are assumed to have enough memory.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// What this node says of its own memory, and what it knows of that of the others.
+/// The memory status of this node and of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryStatus {
     is_full: AtomicBool,
-    /// The number of a voter without memory for more locks. 0: none is known.
+    /// The node number of a voter that has no memory for more locks, or 0 if none is known.
     out_of_memory_voter: AtomicU64,
 }
 
 impl MemoryStatus {
-    /// Whether this node has no memory for more locks.
+    /// Returns whether this node has no memory for more locks.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
@@ -30,7 +30,7 @@ impl MemoryStatus {
         self.out_of_memory_voter.load(Ordering::Relaxed)
     }
 
-    /// Notes what the leader has told, or what this node has found as the leader.
+    /// Stores the value that the leader reported, or that this node determined as the leader.
     pub(crate) fn set_out_of_memory_voter(&self, node_number: u64) {
         self.out_of_memory_voter.store(node_number, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! How openraft reaches a peer: pipelined appends, votes, chunked snapshots.
+//! The network layer for openraft: pipelined appends, votes and chunked snapshots.
 //!
 //! Rejected optimizations, with their throughput relative to this code on two cores:
 //!
@@ -48,17 +48,17 @@ use crate::transport::{Client, ConnectionPurpose, HEARTBEATS_HEADER, Transport, 
 use crate::types::runtime::spawn_blocking;
 use crate::types::{Member, TypeConfig, Vote, node_number};
 
-/// The longest silence of a peer that owes answers, unless it still answers heartbeats. The disk of a busy follower is
-/// slower than a heartbeat.
+/// The timeout for an outstanding append. It is extended while the peer still responds to heartbeats, because a busy
+/// follower's disk is slower than a heartbeat.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// The shortest time that a peer is given to answer a request for its vote.
+/// The minimum timeout for a vote request.
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
-/// The longest time for one chunk of a snapshot.
+/// The timeout for sending one snapshot chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: usize = 1 << 20;
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// How many answers a stream gives before it may be cut off because its peer lags. So the peer makes some progress,
-/// even if the log is then no longer kept for it.
+/// The number of responses that a stream must deliver before it can be aborted because the peer lags. This guarantees
+/// that the peer makes some progress, even if the log is no longer retained for it.
 const RESPONSES_BEFORE_ABORT_MIN: u64 = 1_000;
 
 pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
@@ -70,9 +70,9 @@ pub(crate) struct Network {
     pub(crate) peer_stats: PeerStatsMap,
     pub(crate) memory: MemoryStatus,
     pub(crate) acks: PeerAcks,
-    /// Sent with appends: this node is the leader, but has lost contact with a quorum.
+    /// Whether this node is the leader but has lost contact with a quorum. Sent with each append.
     pub(crate) has_lost_quorum: AtomicBool,
-    /// Sent with a leadership transfer: an operator requested it.
+    /// Whether an operator requested the current leadership transfer. Sent with the transfer request.
     pub(crate) is_manual_transfer: AtomicBool,
     ack_fences: AckFences,
     urgent_commit: UrgentCommit,
@@ -131,7 +131,7 @@ impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
     }
 }
 
-/// The way to one peer for one purpose.
+/// A link to one peer for one purpose.
 pub(crate) struct PeerLink {
     pub(super) network: Arc<Network>,
     transport: Arc<Transport>,
@@ -155,8 +155,8 @@ impl PeerLink {
         self.network.peer_stats.for_peer(self.target)
     }
 
-    /// Checks a snapshot file in which a peer found damage. If the damage is on this disk, and did not happen on the
-    /// way, every peer would find it until the next snapshot.
+    /// Verifies a snapshot file that a peer reported as corrupt, and requests a new snapshot if it is. If the
+    /// corruption is on this disk and did not occur in transit, every transfer would fail until the next snapshot.
     async fn verify_snapshot(&self, path: PathBuf) {
         let opened = spawn_blocking(move || SnapshotFile::open(&path)).await;
         let Ok(Err(error)) = opened else { return };
@@ -175,7 +175,7 @@ impl PeerLink {
         self.transport.member_client(self.target, &self.member, self.purpose)
     }
 
-    /// Drops a connection that stopped answering.
+    /// Drops a connection that has stopped responding.
     fn drop_connection(&self) {
         self.transport.drop_connection(&self.transport.address_book.address(self.target, &self.member), self.purpose);
         self.transport.address_book.mark_suspect(self.target);
@@ -183,8 +183,8 @@ impl PeerLink {
 
     fn handle_rpc_error(&self, status: &Status) -> RPCError<TypeConfig> {
         if self.purpose == ConnectionPurpose::Append {
-            // After a stale name lookup, this connection may lead to another node. The search for the peer would not
-            // notice, because it uses the control connection.
+            // After a stale DNS lookup, this connection may point to a different node. The search for the peer's
+            // address would not detect that, because it uses the control connection.
             self.drop_connection();
         } else {
             self.transport.address_book.mark_suspect(self.target);
@@ -211,7 +211,7 @@ impl PeerLink {
         }
     }
 
-    /// Sends the heartbeats that `input` brings. Keeps the stream of heartbeats open unless something is wrong.
+    /// Sends the heartbeats from `input`. Keeps the heartbeat stream open unless one fails or is rejected.
     pub(crate) async fn send_heartbeats<S>(&mut self, mut input: S) -> Rpc<Vec<Rpc<StreamAppendResult<TypeConfig>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
@@ -433,7 +433,7 @@ impl NetSnapshot<TypeConfig> for PeerLink {
 
 type ChunkSender = mpsc::Sender<pb::SnapshotChunk>;
 
-/// Reads the file in chunks, a few ahead, never the whole of it in memory.
+/// Sends the file in chunks. Reads only a few chunks ahead, so the whole file is never in memory.
 async fn send_chunks(file: SnapshotFile, header: pb::SnapshotHead, sender: ChunkSender) -> Rpc<()> {
     let part = |part| pb::SnapshotChunk { part: Some(part) };
     let closed = |_| network_error("the peer closed the snapshot stream");

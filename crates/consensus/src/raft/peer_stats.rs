@@ -1,4 +1,4 @@
-//! How quickly each peer responds to this leader.
+//! Per-peer statistics that the leader collects: heartbeat latency and memory status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +11,13 @@ use tokio::time::Instant;
 use crate::types::histogram::{Histogram, HistogramSnapshot, now};
 use crate::types::{RaftId, node_number};
 
-/// How a peer answers this node.
 #[derive(Debug)]
 pub(crate) struct PeerStats {
     latency: Histogram,
     created_at: Instant,
-    /// When the last answer came, in microseconds after `since`. 0: none came.
+    /// The time of the last heartbeat response, in microseconds since `created_at`, or 0 if there has been none.
     last_response_micros: AtomicU64,
-    /// By its last answer, it has no memory for more locks.
+    /// Whether the peer's last response reported that it has no memory for more locks.
     out_of_memory: AtomicBool,
 }
 
@@ -30,24 +29,21 @@ impl Default for PeerStats {
 }
 
 impl PeerStats {
-    /// Notes the answer to a heartbeat that was sent at `began`.
+    /// Records the response to a heartbeat that was sent at `sent_at`.
     pub(crate) fn record_response(&self, sent_at: Instant) {
         self.latency.record_since(sent_at);
         self.last_response_micros.store(self.elapsed_micros().max(1), Ordering::Relaxed);
     }
 
-    /// Whether the last answer is no older than this.
     pub(crate) fn has_responded_within(&self, age_max: Duration) -> bool {
         let last = self.last_response_micros.load(Ordering::Relaxed);
         last > 0 && Duration::from_micros(self.elapsed_micros().saturating_sub(last)) <= age_max
     }
 
-    /// Notes what an answer told of the memory of the peer.
     pub(crate) fn set_out_of_memory(&self, out_of_memory: bool) {
         self.out_of_memory.store(out_of_memory, Ordering::Relaxed);
     }
 
-    /// Whether it has no memory for more locks.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         self.out_of_memory.load(Ordering::Relaxed)
     }
@@ -61,24 +57,25 @@ impl PeerStats {
     }
 }
 
-/// The response times of all peers.
+/// The statistics of all peers, by Raft id.
 #[derive(Debug, Default)]
 pub(crate) struct PeerStatsMap {
     peers: Mutex<BTreeMap<RaftId, Arc<PeerStats>>>,
 }
 
 impl PeerStatsMap {
-    /// Those of one peer. Keep this: the look-up takes a lock.
+    /// Returns the statistics of one peer. Callers should cache the result, because the lookup takes a lock.
     pub(crate) fn for_peer(&self, id: RaftId) -> Arc<PeerStats> {
         Arc::clone(self.peers.lock().entry(id).or_default())
     }
 
-    /// Those of all peers that this node has ever had a link to.
+    /// Returns the statistics of every peer that this node has ever had a link to.
     pub(crate) fn peers(&self) -> BTreeMap<RaftId, Arc<PeerStats>> {
         self.peers.lock().clone()
     }
 
-    /// The same by the number of the node. The times of its earlier data folders count, too: counters must not go back.
+    /// Returns the latency distributions by node number. A node's earlier data directories are included, so that the
+    /// counters never decrease.
     pub(crate) fn latency_by_node(&self) -> BTreeMap<u64, HistogramSnapshot> {
         let mut nodes: BTreeMap<u64, HistogramSnapshot> = BTreeMap::new();
         for (id, peer) in self.peers() {

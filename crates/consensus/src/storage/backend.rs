@@ -1,4 +1,4 @@
-//! What a node keeps its log and its checkpoint on. A simulation brings its own backend.
+//! The storage backend for the log and the checkpoint. Simulations supply their own.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,40 +8,40 @@ use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 
 use crate::storage::log::{MarkerStorage, Wal, open_mark, open_wal};
 
-/// Opens what log and checkpoint are kept on. Everything in it blocks.
+/// Opens the storage for the log and the checkpoint. All methods block.
 pub trait Backend: Send + Sync + 'static {
-    /// Opens the write-ahead log in this folder, or makes an empty one.
+    /// Opens the write-ahead log in `dir`, or creates an empty one.
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>>;
-    /// Opens the mark, or makes an empty one.
+    /// Opens the durability marker, or creates an empty one.
     fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>>;
-    /// Opens the checkpoint in this folder, or makes an empty one.
+    /// Opens the checkpoint in `dir`, or creates an empty one.
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError>;
-    /// Removes a checkpoint that cannot be used.
+    /// Removes an unusable checkpoint.
     fn discard_checkpoint(&self, dir: &Path) -> io::Result<()>;
-    /// Forgets what it keeps outside of the data folder, because the node begins anew.
+    /// Discards any data stored outside the data directory. Called when the node moves its data aside to rejoin.
     fn move_aside(&self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// A [`Backend`], shared. Cheap to clone.
+/// A shared [`Backend`]. Cheap to clone.
 #[derive(Clone)]
 pub struct Storage(Arc<dyn Backend>);
 
 impl Storage {
-    /// Files of the operating system.
+    /// Creates storage backed by the file system.
     #[must_use]
     pub fn files() -> Self {
         Self(Arc::new(FileBackend))
     }
 
-    /// Another backend.
+    /// Creates storage with a custom backend.
     #[must_use]
     pub fn new(backend: Arc<dyn Backend>) -> Self {
         Self(backend)
     }
 
-    /// What it opens things with, for a backend that changes some of it.
+    /// Returns the backend, so that another backend can wrap it.
     #[must_use]
     pub fn backend(&self) -> &dyn Backend {
         &*self.0

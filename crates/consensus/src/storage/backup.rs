@@ -1,8 +1,8 @@
-//! What is saved of a cluster, so that another one can take its place.
+//! Backups, from which a lost cluster can be restored.
 //!
-//! Locks are leases: a copy of them would be out of date when it is written. What outlives them is small: the limits,
-//! who may do what, how far the tokens have come, and who the members are. So a backup is a text of some KB that a
-//! person can read, in TOML, with a checksum in its last line.
+//! A backup contains no locks: they are leases, so a copy would be stale immediately. The long-lived state is small and
+//! consists of the limits, access control, the fencing token counter and the members. A backup is therefore a
+//! human-readable TOML file of a few KB, with a checksum on its last line.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -12,77 +12,77 @@ use leasehold_state_machine::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What every backup begins with.
 const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
 const CHECKSUM_PREFIX: &str = "\n# Checksum ";
-/// Raise it with each new section, because an older build would leave that out.
+/// The format version. Increment it for each new section, which an older build would not restore.
 const FORMAT: u32 = 1;
 
-/// What was saved of a cluster.
+/// The long-lived state of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
-    /// Its id.
+    /// The id of the cluster.
     pub cluster: ClusterId,
-    /// When it was saved, in seconds since 1970.
+    /// Creation time, in seconds since the Unix epoch.
     pub time: u64,
-    /// Its format level.
+    /// The format level of the cluster.
     pub level: u32,
-    /// The first number that no token and no lease had yet.
+    /// The first number not yet used for a fencing token or a lease.
     pub next_number: u64,
-    /// The longest time that one of its leases had left, or got with a renewal, in ms. The limits may be lower since.
+    /// The longest remaining or renewable TTL of any lease, in ms. It can exceed the limits if they were lowered after
+    /// the lease was granted.
     pub longest_lease_ms: u64,
-    /// Where its nodes reached each other.
+    /// The peer address of each member, by node number.
     pub members: BTreeMap<u64, String>,
-    /// Where else its nodes may be: addresses that they had before or after.
+    /// Other addresses that the nodes have used, before or after those in `members`.
     pub other_addresses: Vec<String>,
-    /// The limits that all namespaces share.
+    /// The cluster-wide limits.
     pub limits: Limits,
-    /// The limits that namespaces do not share.
+    /// Per-namespace overrides of the limits.
     pub limit_overrides: BTreeMap<String, BTreeMap<Limit, u64>>,
-    /// The clusters whose place it took.
+    /// The clusters that this cluster replaced.
     pub replaced: Vec<ReplacedCluster>,
-    /// Who may do what. The times of the entries are not saved, and neither are passwords of config files.
+    /// The principals and their permissions. Timestamps and passwords from config files are not saved.
     pub access: Vec<AccessEntry>,
-    /// Whether nobody may do anything without a token.
+    /// Whether every request requires an access token.
     pub access_required: bool,
 }
 
-/// A text cannot be used as a backup.
+/// The reason why a file cannot be used as a backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// There is nothing in it.
+    /// The file is empty.
     #[error("the file is empty: the `leasehold cluster backup` command may have failed")]
     Empty,
-    /// It is another file.
+    /// The file does not start with the backup header.
     #[error("not a Leasehold backup: create one with `leasehold cluster backup`")]
     NotABackup,
-    /// Its end is missing.
+    /// The end of the file is missing.
     #[error("this backup is truncated: use another copy")]
     Truncated,
-    /// It is not as it was written.
+    /// The file was modified or is corrupt.
     #[error("this backup was modified or is corrupt (checksum mismatch): use another copy")]
     ChecksumMismatch,
-    /// This build does not know its format.
+    /// The format version is newer than this build supports.
     #[error(
         "this backup has format version {found}, but this build supports only versions up to {FORMAT}: restore it with \
          the Leasehold release that created it"
     )]
     UnsupportedVersion {
-        /// Its format.
+        /// The format version of the file.
         found: u32,
     },
-    /// Its checksum is right, and its content is not.
+    /// The checksum matches, but the contents are invalid.
     #[error("this backup has invalid contents: {0}")]
     Malformed(String),
 }
 
-/// The text without its first and its last line.
+/// The TOML document between the header line and the checksum line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct BackupFile {
     format: u32,
     cluster: String,
-    /// For people.
+    /// `time` in human-readable form.
     made: String,
     time: u64,
     level: u32,
@@ -108,14 +108,14 @@ struct SavedPrincipal {
     name: String,
     role: Role,
     namespaces: Vec<String>,
-    /// Hashes of its tokens.
+    /// Hashes of the principal's access tokens.
     tokens: Vec<TokenHash>,
-    /// It was a password of a config file.
+    /// Whether the principal came from a password in a config file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     configured: bool,
 }
 
-/// A cluster of [`Backup::replaced`].
+/// An entry of [`Backup::replaced`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedReplacedCluster {
@@ -123,15 +123,15 @@ struct SavedReplacedCluster {
     addresses: Vec<String>,
 }
 
-/// What is read first, because a newer format may have more.
+/// Parses only the format version, because a newer format may contain unknown fields.
 #[derive(Deserialize)]
 struct VersionProbe {
     format: u32,
 }
 
 impl Backup {
-    /// What is to be saved of these tables, whose longest lease is known. `addresses` are all that nodes have had. None
-    /// before the cluster is founded.
+    /// Creates a backup of `state`. `addresses` lists every address that the nodes have used. Returns `None` if the
+    /// cluster has not been bootstrapped.
     pub(crate) fn from_state(
         state: &StateMachine,
         longest_lease_ms: u64,
@@ -139,10 +139,11 @@ impl Backup {
         members: BTreeMap<u64, String>,
         addresses: Vec<String>,
     ) -> Option<Self> {
-        // In its quiet time the cluster has no leases, but those of the cluster before it may still count.
+        // During the grace period the cluster has no leases, but those of the replaced cluster may still be valid.
         let longest_lease_ms = longest_lease_ms.max(state.grace_period_left_ms().unwrap_or(0));
         let is_other = |address: &String| !members.values().any(|member| member == address);
-        // A password could be guessed from its hash, and each node registers its passwords again when it starts.
+        // Omit passwords: they could be guessed from their hashes, and each node registers its passwords again at
+        // startup.
         let saved = state.access_entries().filter(|entry| entry.password_hash().is_none() || entry.tokens.len() > 1);
         Some(Self {
             other_addresses: addresses.into_iter().filter(is_other).collect(),
@@ -160,13 +161,13 @@ impl Backup {
         })
     }
 
-    /// When it was saved, for people.
+    /// Returns the creation time in RFC 3339 format.
     #[must_use]
     pub fn created_at(&self) -> String {
         humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(self.time)).to_string()
     }
 
-    /// The longest time that a lease may last without a renewal.
+    /// Returns the longest time that a lease can last without a renewal.
     #[must_use]
     pub fn ttl_max(&self) -> Duration {
         let overrides = self.limit_overrides.values().filter_map(|overrides| overrides.get(&Limit::TtlMsMax)).copied();
@@ -175,22 +176,22 @@ impl Backup {
         )
     }
 
-    /// The clusters that a successor takes the place of, this one last.
+    /// Returns the clusters that a restore from this backup replaces, ending with the backed-up cluster.
     #[must_use]
     pub fn lost_clusters(&self) -> Vec<ReplacedCluster> {
         let this = ReplacedCluster { cluster: self.cluster, addresses: self.addresses().cloned().collect() };
         self.replaced.iter().cloned().chain([this]).collect()
     }
 
-    /// All addresses at which nodes of this cluster may be.
+    /// Returns all addresses at which nodes of this cluster may be running.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &String> {
         self.members.values().chain(&self.other_addresses)
     }
 
-    /// The text of the file.
+    /// Serializes the backup.
     #[must_use]
     pub fn to_text(&self) -> String {
-        // Before there was `ChangeLimits`, a limit could have any value.
+        // Limits set before `ChangeLimits` existed may be out of range.
         let value = |limit: Limit, value: u64| value.clamp(limit.range().lowest, limit.range().highest);
         let named = |(limit, set): (Limit, u64)| (limit.name().to_owned(), value(limit, set));
         let limits = Limit::ALL.into_iter().map(|limit| (limit, limit.get(&self.limits)));
@@ -201,7 +202,7 @@ impl Backup {
             cluster: cluster_entry.cluster.to_string(),
             addresses: cluster_entry.addresses.clone(),
         };
-        // Builds that know only `members` look for the nodes of this cluster there, too.
+        // Save the other addresses under `replaced`, so that builds that lack `other_addresses` also contact them.
         let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
         let content = BackupFile {
@@ -224,9 +225,9 @@ impl Backup {
         format!("{text}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(text.as_bytes()))
     }
 
-    /// Reads the text of a file.
+    /// Parses and validates the contents of a backup file.
     pub fn parse(text: &str) -> Result<Self, BackupError> {
-        // Some ways to copy a text change the ends of its lines.
+        // Copying the file may have changed its line endings.
         let text = text.replace("\r\n", "\n");
         if text.trim().is_empty() {
             return Err(BackupError::Empty);
@@ -365,7 +366,7 @@ mod tests {
         assert_eq!(backup().ttl_max(), Duration::from_secs(172_800), "of the namespace");
         let older = Backup { longest_lease_ms: 259_200_000, ..backup() };
         assert_eq!(older.ttl_max(), Duration::from_secs(259_200), "of a lease that is older than the limits");
-        // One of a build that knew no callers has no lines for them.
+        // A backup without principals has no access section, like one from a build without access control.
         let none = Backup { access: Vec::new(), access_required: false, ..backup() };
         assert!(!none.to_text().contains("access"));
         assert_eq!(Backup::parse(&none.to_text()), Ok(none));

@@ -1,17 +1,17 @@
 //! The layout of a data directory, and the lock on it.
 //!
-//! | name | what it is | if it is damaged |
+//! | name | contents | if it is corrupt |
 //! | --- | --- | --- |
-//! | `identity` | ids of the node, the folder and the cluster | the node does not start |
-//! | `voted` | there once a folder that joined has had a vote | the node may join again after it was replaced |
-//! | `log` | the Raft log and the vote (`wal`), the version of its format, and the mark | the node does not start |
-//! | `checkpoint` | the tables as they were last written | rebuilt, if snapshot and log hold everything |
-//! | `checkpoint.new`, `checkpoint.old` | the checkpoint while it is written anew | removed |
-//! | `snapshots` | the newest snapshot | written anew, if the checkpoint is whole |
-//! | `lock` | locked by the process that uses the folder | |
-//! | `diverged` | there if the tables differed from those of the cluster | the node does not start while it is there |
-//! | `retired` | there if another cluster took the place of this one | the same |
-//! | `addresses` | where nodes of the cluster have been | it is written anew |
+//! | `identity` | ids of the node, the directory and the cluster | the node does not start |
+//! | `voted` | exists once a node that joined has been a voter | the node may rejoin after being replaced |
+//! | `log` | Raft log and vote (`wal`), format version, durability marker | the node does not start |
+//! | `checkpoint` | the last saved state | rebuilt if snapshot and log cover all entries |
+//! | `checkpoint.new`, `checkpoint.old` | the checkpoint while it is being rewritten | removed |
+//! | `snapshots` | the newest snapshot | rewritten if the checkpoint is intact |
+//! | `lock` | locked by the process that uses the directory | |
+//! | `diverged` | exists if the state diverged from the cluster's | the node does not start while it exists |
+//! | `retired` | exists if another cluster replaced this one | the node does not start while it exists |
+//! | `addresses` | past addresses of the cluster's nodes | rewritten |
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -21,15 +21,15 @@ use rustix::fs::FlockOperation;
 
 use crate::types::StartError;
 
-/// The data folder of a node, locked for one process.
+/// A node's data directory, locked for exclusive use by this process.
 pub(crate) struct DataDir {
     root: PathBuf,
-    /// Held for as long as the node runs. Two processes on one folder would destroy it.
+    /// Held while the node runs. Two processes sharing a directory would corrupt it.
     _lock: File,
 }
 
 impl DataDir {
-    /// Makes the folder if needed and locks it.
+    /// Creates the directory if needed, and locks it.
     pub(crate) fn lock(root: &Path) -> Result<Self, StartError> {
         let data_error = |error: &dyn std::fmt::Display| {
             StartError::Data(format!("data directory {} cannot be used: {error}", root.display()))

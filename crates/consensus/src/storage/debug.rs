@@ -1,4 +1,4 @@
-//! Reads the data folder of a stopped node, for `leasehold debug log`, the checker (invariant C1) and backups.
+//! Reads the data directory of a stopped node, for `leasehold debug log`, the checker (invariant C1) and backups.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -22,23 +22,23 @@ use crate::storage::{Storage, past_addresses};
 use crate::types::clock::Clock;
 use crate::types::{Entry, Term, entry_id, node_number, stored_membership};
 
-/// Why a log was not dumped, or not all of it.
+/// The reason why a log could not be dumped completely.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
-    /// The folder is not that of a node, or its node is running.
+    /// The path is not a node's data directory, or the node is running.
     #[error("{0}")]
     Directory(String),
-    /// What is in it is damaged, or of another build.
+    /// The data is corrupt or was written by an incompatible build.
     #[error("{0}")]
     Data(String),
-    /// The dump cannot be written.
+    /// An I/O error occurred.
     #[error("cannot read the directory or write the dump: {0}")]
     Output(#[from] std::io::Error),
 }
 
 const READ_BYTES: usize = 4 << 20;
 
-/// How many elections there were by the one with this term, as people count them.
+/// Returns the number of elections up to this term, which is the term number shown to users.
 #[must_use]
 pub fn election_count(term: u64) -> u64 {
     Term(term).election_count()
@@ -51,22 +51,22 @@ struct DumpLine {
     term: u64,
     leader: u64,
     kind: &'static str,
-    /// The entry's stamp of log time, ms.
+    /// The log time stamped on the entry, in ms.
     at: Option<u64>,
     stamped: Option<LeaderStamp>,
-    /// Whether this node knew the entry to be committed when it last wrote that down.
+    /// Whether the entry is covered by the last commit index that this node persisted.
     committed: bool,
     commands: Vec<Command>,
-    /// None for entries before the snapshot that the replay begins with.
+    /// `None` for entries included in the snapshot that the replay starts from.
     outcomes: Option<Vec<Outcome>>,
-    /// Log time after the entry, ms.
+    /// Log time after the entry, in ms.
     now: Option<u64>,
-    /// State hash after the entry, hexadecimal.
+    /// State hash after the entry, in hexadecimal.
     hash: Option<String>,
 }
 
-/// The hashes of config-file passwords, with their names. A password could be guessed from its hash, so a dump shows the
-/// hash of the name instead.
+/// Maps the hashes of config-file passwords to their names. A password could be guessed from its hash, so a dump shows
+/// the hash of the name instead.
 #[derive(Default)]
 struct PasswordRedactor(BTreeMap<TokenHash, String>);
 
@@ -91,18 +91,18 @@ impl PasswordRedactor {
     }
 }
 
-/// Writes every entry of the log as a JSON object on a line of its own, in index order. Each line has the outcomes of
-/// the entry and the state hash after it.
+/// Writes each log entry as one line of JSON, in index order, with its outcomes and the state hash after it.
 ///
-/// To get these, it replays the log on the newest snapshot, or on nothing if the log reaches back to the first entry.
-/// If there is a snapshot, the first line is about it: of kind `snapshot`, with the last entry that it includes.
+/// These are computed by replaying the log onto the newest snapshot, or onto an empty state if the log has never been
+/// purged. If a snapshot is used, the first line has the kind `snapshot` and identifies the last entry that it
+/// includes.
 ///
-/// The node must not be running. This blocks, and must be called within the async runtime.
+/// The node must not be running. This function blocks, and must be called within the async runtime.
 pub fn dump_log(data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
     dump_log_with_storage(&Storage::files(), data_dir, out)
 }
 
-/// As [`dump_log`], for a node that keeps its log on other storage.
+/// Like [`dump_log`], but with a custom storage backend.
 pub fn dump_log_with_storage(storage: &Storage, data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
     let StoppedNode { _dir, log, mut state } = StoppedNode::open(storage, data_dir)?;
     let mut passwords = PasswordRedactor::default();
@@ -118,12 +118,12 @@ pub fn dump_log_with_storage(storage: &Storage, data_dir: &Path, out: &mut dyn W
     replay(&log, &mut state, write)
 }
 
-/// What is to be saved of the cluster of a stopped node. It counts everything in the log of that node: what the node
-/// did not know to be committed may have been acknowledged.
+/// Creates a backup from the data directory of a stopped node. All log entries are applied, because entries beyond the
+/// node's commit index may have been acknowledged to clients.
 ///
-/// This blocks, and must be called within the async runtime.
+/// This function blocks, and must be called within the async runtime.
 pub fn backup_from_data_dir(data_dir: &Path) -> Result<Backup, DumpError> {
-    // The cluster may have gone on without this node, and its tokens with it.
+    // Date the backup at the last write: the cluster may have continued to issue tokens without this node.
     let last_written = std::fs::metadata(data_dir.join("log").join("mark")).and_then(|mark| mark.modified()).ok();
     let last_written = last_written.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
     let StoppedNode { _dir, log, mut state } = StoppedNode::open(&Storage::files(), data_dir)?;
@@ -143,9 +143,9 @@ pub fn backup_from_data_dir(data_dir: &Path) -> Result<Backup, DumpError> {
         .ok_or_else(no_cluster_error)
 }
 
-/// The log of a stopped node, and the tables that its entries are to be applied to.
+/// The log of a stopped node, and the state to replay it onto.
 struct StoppedNode {
-    /// Locked.
+    /// Keeps the directory locked.
     _dir: DataDir,
     log: LogStore,
     state: StateMachine,
@@ -179,7 +179,7 @@ impl StoppedNode {
     }
 }
 
-/// Applies all entries of a log, and tells of each.
+/// Applies all log entries, and calls `on_line` for each.
 fn replay(
     log: &LogStore,
     state: &mut StateMachine,
@@ -205,7 +205,7 @@ fn replay(
     Ok(())
 }
 
-/// What the replay begins with.
+/// Describes the snapshot that the replay starts from.
 fn snapshot_line(state: &mut StateMachine, last: EntryId) -> DumpLine {
     DumpLine {
         index: last.index,

@@ -1,5 +1,5 @@
-//! What to do when there is no free file descriptor. Clients can take them all, and openraft ends a node whose log or
-//! snapshot fails.
+//! Handling of file descriptor exhaustion. Client connections can use up all descriptors, and openraft stops a node
+//! whose log or snapshot I/O fails.
 
 use std::io;
 use std::time::Duration;
@@ -7,15 +7,14 @@ use std::time::Duration;
 use leasehold_state_machine::storage::SnapshotError;
 use rustix::io::Errno;
 
-/// The pause before the next attempt.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Whether `error` says that this process or the machine has no free file descriptor.
+/// Returns whether `error` means that the process or the system has run out of file descriptors.
 pub(crate) fn is_exhausted(error: &io::Error) -> bool {
     [Errno::MFILE, Errno::NFILE].map(|errno| Some(errno.raw_os_error())).contains(&error.raw_os_error())
 }
 
-/// Turns the error of a snapshot into one that [`is_exhausted`] recognises.
+/// Converts a snapshot error, preserving the OS error that [`is_exhausted`] checks for.
 pub(crate) fn to_io_error(error: SnapshotError) -> io::Error {
     match error {
         SnapshotError::Io { source, .. } if is_exhausted(&source) => source,
@@ -23,7 +22,7 @@ pub(crate) fn to_io_error(error: SnapshotError) -> io::Error {
     }
 }
 
-/// Does something that needs a descriptor, as soon as there is one. Blocks.
+/// Runs `work`, and retries for as long as it fails for lack of a file descriptor. Blocks.
 pub(crate) fn retry_while_exhausted<T>(mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut warned = false;
     loop {

@@ -1,15 +1,15 @@
-//! Format levels: what this node may put into the log, and what it may take out of it (RULES.md, M73).
+//! Checks the format level of entries and stored state before this node uses them (RULES.md, M73).
 //!
-//! Nothing above the level in force is proposed, so a node that supports that level can always follow. If an entry or a
-//! snapshot still needs more than this node supports, the node stops before it applies it. Otherwise its tables would
-//! differ from the others.
+//! Nothing above the cluster's current level is proposed, so a node that supports that level can apply every entry. If
+//! an entry or a snapshot nevertheless needs a higher level than this node supports, the node stops before applying it,
+//! because its state would otherwise diverge.
 
 use std::path::Path;
 
 use leasehold_state_machine::{Batch, LEVEL_MAX, LEVEL_MIN, Operation, StateMachine};
 use parking_lot::Mutex;
 
-/// Something needs a format level that this node does not support.
+/// An entry, a snapshot or a checkpoint needs a format level that this node does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{subject} needs format level {needed}, but this node supports level {level_max}, so it cannot replicate from the \
@@ -23,11 +23,11 @@ pub(crate) struct UnsupportedLevel {
     pub(crate) build_level_max: u32,
 }
 
-/// The highest format level that this node applies, and what went beyond it.
+/// Enforces the highest format level that this node supports.
 #[derive(Debug)]
 pub(crate) struct LevelGuard {
     level_max: u32,
-    /// The first refusal, which is why the node stops. openraft passes errors on only as text.
+    /// The first rejection, kept as the stop reason because openraft only passes errors on as text.
     first_rejection: Mutex<Option<UnsupportedLevel>>,
 }
 
@@ -40,19 +40,19 @@ impl LevelGuard {
         self.level_max
     }
 
-    /// Refuses an entry that this node must not apply to `state`.
+    /// Fails if applying `batch` to `state` needs an unsupported level.
     pub(crate) fn check_batch(&self, index: u64, batch: &Batch, state: &StateMachine) -> Result<(), UnsupportedLevel> {
         let is_bootstrapped = state.cluster().is_some();
         let needed = batch.commands.iter().map(|command| required_level(&command.operation, is_bootstrapped)).max();
         self.check(needed.unwrap_or(LEVEL_MIN), || format!("log entry {index}"))
     }
 
-    /// Refuses tables of a level that this node does not support. Call this before they are read.
+    /// Fails if a stored state has an unsupported level. Must be called before the state is loaded.
     pub(crate) fn check_state(&self, subject: &str, path: &Path, level: u32) -> Result<(), UnsupportedLevel> {
         self.check(level, || format!("{subject} {}", path.display()))
     }
 
-    /// What was refused first.
+    /// Returns the first rejection, if any.
     pub(crate) fn first_rejection(&self) -> Option<UnsupportedLevel> {
         self.first_rejection.lock().clone()
     }
@@ -68,12 +68,12 @@ impl LevelGuard {
     }
 }
 
-/// The level that a node must support to apply an operation.
+/// Returns the level that a node must support to apply the operation.
 fn required_level(operation: &Operation, is_bootstrapped: bool) -> u32 {
     match operation {
-        // Entries of that level may follow this one.
+        // Entries at the new level may follow this one.
         Operation::SetLevel(set) => set.level,
-        // Only the first founding counts.
+        // Only the first bootstrap takes effect.
         Operation::Found(bootstrap) if !is_bootstrapped => bootstrap.level,
         Operation::Refound(restore) if !is_bootstrapped => restore.found.level.max(operation.level()),
         other => other.level(),

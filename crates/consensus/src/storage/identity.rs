@@ -1,4 +1,4 @@
-//! What a data folder belongs to: a node id, the random incarnation of the folder, and the cluster that it joined.
+//! The identity of a data directory: its Raft id, its random incarnation, and the cluster that it belongs to.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,32 +20,31 @@ use crate::types::{StartError, joined_id, node_number};
 const FILE: &str = "identity";
 const MAGIC: [u8; 8] = *b"LHIDENT\n";
 const VERSION: u8 = 1;
-/// This file is there once a folder that joined has had a vote.
+/// Created once a node that joined with this directory has become a voter.
 const VOTED_FILE: &str = "voted";
 
-/// Whether a node has its data in this folder.
+/// Returns whether `path` is the data directory of a node.
 #[must_use]
 pub fn is_data_dir(path: &Path) -> bool {
     path.join(FILE).exists()
 }
 
-/// Whether the data folder belongs to a cluster. False if that cannot be read.
+/// Returns whether the data directory belongs to a cluster. Returns false if its identity cannot be read.
 #[must_use]
 pub fn belongs_to_cluster(path: &Path) -> bool {
     let payload = files::read_record(&path.join(FILE), MAGIC, VERSION).ok().flatten();
     payload.and_then(|payload| codec::decode::<Identity>(&payload).ok()).is_some_and(|found| found.cluster.is_some())
 }
 
-/// What the identity file holds.
+/// The contents of the identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// The Raft id of the folder, which tells the node that it was made for. Another node must not use its vote and
-    /// log.
+    /// The directory's Raft id, which encodes the node number. No other node may use this directory's vote and log.
     pub(crate) node_id: u64,
-    /// A random name of the folder, which the membership records. A wiped folder comes back with another one.
+    /// A random number that identifies the directory, and is recorded in the membership. A wiped directory gets a new
+    /// one.
     pub(crate) incarnation: u64,
-    /// The cluster that the node belongs to. It is known from the founding, or from the first leader that spoke to the
-    /// node.
+    /// The cluster that the node belongs to. Set at bootstrap, or by the first message from a leader.
     pub(crate) cluster: Option<ClusterId>,
 }
 
@@ -54,12 +53,13 @@ pub(crate) struct IdentityFile {
     path: PathBuf,
     current: Mutex<Identity>,
     has_voted: AtomicBool,
-    /// The cluster that this node is about to found alone. Peers must not take the node for a new one.
+    /// The cluster that this node is about to bootstrap on its own. While it is set, peers must not treat the node as
+    /// new.
     pending_cluster: Mutex<Option<ClusterId>>,
 }
 
 impl IdentityFile {
-    /// Reads the identity of a data folder, or gives a new folder one.
+    /// Reads the identity of a data directory, or creates one if the directory is new.
     pub(crate) fn open(data_dir: &Path, node_id: u64) -> Result<Self, StartError> {
         let path = data_dir.join(FILE);
         let identity = match Self::read(data_dir, node_id)? {
@@ -77,7 +77,7 @@ impl IdentityFile {
         Ok(Self { path, current: Mutex::new(identity), has_voted, pending_cluster: Mutex::default() })
     }
 
-    /// Reads and checks the identity of a data directory. None if the directory is new.
+    /// Reads and validates the identity of a data directory. Returns `None` if the directory is new.
     pub(crate) fn read(data_dir: &Path, node_id: u64) -> Result<Option<Identity>, StartError> {
         let path = data_dir.join(FILE);
         let data_error = |text: String| StartError::Data(text);
@@ -106,7 +106,7 @@ impl IdentityFile {
         Ok(Some(identity))
     }
 
-    /// An identity without a file or a cluster, which is enough to call `Identify` on other nodes.
+    /// Creates an identity without a file or a cluster, which is enough to call `Identify` on other nodes.
     pub(crate) fn detached(node_id: u64) -> Self {
         let current = Mutex::new(Identity { node_id, incarnation: 0, cluster: None });
         Self { path: PathBuf::new(), current, has_voted: AtomicBool::new(false), pending_cluster: Mutex::default() }
@@ -116,39 +116,40 @@ impl IdentityFile {
         *self.current.lock()
     }
 
-    /// Whether this folder joined, and has had a vote. It must not join again then, whatever its log says.
+    /// Returns whether this directory joined a cluster and has been a voter. If so, it must not join again, regardless
+    /// of its log.
     pub(crate) fn has_voted(&self) -> bool {
         self.has_voted.load(Ordering::Acquire)
     }
 
-    /// Notes that this folder has a vote.
+    /// Records that this directory belongs to a voter.
     pub(crate) fn record_vote(&self) {
         if !self.has_voted.swap(true, Ordering::AcqRel)
             && let Err(error) = files::write_record(&self.path.with_file_name(VOTED_FILE), MAGIC, VERSION, &[])
         {
-            // Its log tells the same, unless the node is removed before its next start.
+            // Not fatal: the log has the same information, unless the node is removed before its next start.
             tracing::warn!(%error, "failed to record that this data directory belongs to a voter");
         }
     }
 
-    /// The cluster that this node is about to found alone.
+    /// Returns the cluster that this node is about to bootstrap on its own.
     pub(crate) fn pending_cluster(&self) -> Option<ClusterId> {
         *self.pending_cluster.lock()
     }
 
-    /// Decides that this node founds a cluster alone, as soon as nothing hinders it.
+    /// Records that this node will bootstrap a cluster on its own as soon as it can.
     pub(crate) fn begin_bootstrap(&self) {
         let cluster = self.get().cluster.unwrap_or_else(new_cluster_id);
         *self.pending_cluster.lock() = Some(cluster);
     }
 
-    /// The founding is over, or another node has founded the cluster.
+    /// Clears the pending cluster, once this node or another one has completed the bootstrap.
     pub(crate) fn end_bootstrap(&self) {
         *self.pending_cluster.lock() = None;
     }
 
-    /// Takes the Raft id of a folder that joins a formed cluster, durably, and notes the date. Does nothing once a
-    /// cluster has spoken to this node: it has an id then, and may have voted under it.
+    /// Durably assigns the Raft id for joining an existing cluster, and stores the date in the incarnation. Does
+    /// nothing once a cluster has contacted this node, because the node may have voted under its current id.
     pub(crate) fn assign_joined_id(&self, now: Duration) -> Result<(), RecordError> {
         let mut current = self.current.lock();
         if current.cluster.is_none() {
@@ -163,7 +164,7 @@ impl IdentityFile {
         Ok(())
     }
 
-    /// Records the cluster durably, unless one is recorded already. Returns the cluster in force.
+    /// Durably records `cluster`, unless a cluster is already recorded. Returns the recorded cluster.
     pub(crate) fn join(&self, cluster: ClusterId) -> Result<ClusterId, RecordError> {
         let mut current = self.current.lock();
         if let Some(existing) = current.cluster {
@@ -180,7 +181,7 @@ impl IdentityFile {
     }
 }
 
-/// The id of a cluster that is to be founded.
+/// Generates a random, non-zero cluster id.
 pub(crate) fn new_cluster_id() -> ClusterId {
     ClusterId(random::rng().random::<u128>().max(1))
 }

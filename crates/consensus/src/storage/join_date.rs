@@ -1,24 +1,23 @@
-//! The date in the name of a data folder.
+//! Encodes the join date in the incarnation of a data directory.
 //!
-//! A folder that joins notes the hour in its incarnation. The membership records that for as long as the folder
-//! belongs to the cluster. So whoever finds the folder in the place of another one can tell since when, without a
-//! field of its own for it.
+//! A joining node stores the current hour in its incarnation, which the membership records for as long as the directory
+//! is a member. The date on which one directory replaced another can therefore be reported without an extra field.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The low bits of an incarnation. The id of the folder is made of the others.
+/// Number of low bits of the incarnation that hold the hour. The Raft id is derived from the remaining bits.
 const HOUR_BITS: u32 = 22;
 const SECONDS_PER_HOUR: u64 = 60 * 60;
-/// 2026, in hours since 1970. No folder noted its date before.
+/// The start of 2026, in hours since the Unix epoch. No incarnation contains an earlier date.
 const EARLIEST_HOUR: u64 = 56 * 365 * 24;
 
-/// The same incarnation with the hour of `now`, a time since 1970.
+/// Returns `incarnation` with its low bits set to the hour of the Unix time `now`.
 pub(crate) fn with_date(incarnation: u64, now: Duration) -> u64 {
     let hour = (now.as_secs() / SECONDS_PER_HOUR) & ((1 << HOUR_BITS) - 1);
     incarnation >> HOUR_BITS << HOUR_BITS | hour
 }
 
-/// The day on which the folder joined. None if its incarnation tells no time that can be true at `now`.
+/// Returns the date on which the directory joined, or `None` if the incarnation contains no plausible date.
 pub(crate) fn date_of(incarnation: u64, now: Duration) -> Option<String> {
     let hour = incarnation & ((1 << HOUR_BITS) - 1);
     let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(hour * SECONDS_PER_HOUR)).to_string();

@@ -1,6 +1,7 @@
-//! How a node begins anew after its cluster has gone on without its last entries (RULES.md, M103).
+//! Moves a node's data aside so that it can rejoin after the cluster has continued without its last entries (RULES.md,
+//! M103).
 //!
-//! Its data are moved, not deleted: whoever misses a lock can look there.
+//! The data is not deleted, so that an operator can inspect it for lost locks.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,11 +12,11 @@ use crate::storage::Storage;
 use crate::storage::stop_marker::{self, StopMarker};
 use crate::types::StartError;
 
-/// Beginnings of the names of what a node has in its folder. The mark goes last, so that a move that was interrupted is
-/// completed by the next start.
+/// Name prefixes of the files to move, in order. The stop marker is moved last, so that the next start completes an
+/// interrupted move.
 const DATA_FILE_PREFIXES: [&str; 5] = ["log", "checkpoint", "snapshots", "voted", "identity"];
 
-/// Moves the data away if the node has left the mark of such an end.
+/// Moves the data aside if the directory has a log conflict marker.
 pub(crate) fn after_log_conflict(data_dir: &Path, storage: &Storage) -> Result<(), StartError> {
     let Some(reason) = stop_marker::read(data_dir, StopMarker::LogConflict)? else { return Ok(()) };
     let moved = storage.backend().move_aside().and_then(|()| move_data_aside(data_dir));

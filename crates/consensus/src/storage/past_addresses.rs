@@ -1,11 +1,11 @@
-//! Where the nodes of this cluster have been, in memory and on disk.
+//! Current and past addresses of the cluster's nodes, in memory and on disk.
 //!
-//! The membership has the addresses at which nodes joined, and keeps them when the nodes move. A cluster that is
-//! restored in the place of this one has to find its nodes wherever they went, and may be restored from the data folder
-//! of a node that no longer runs.
+//! The membership records the address at which each node joined, and is not updated when the node moves. A cluster that
+//! replaces this one must find the old nodes at any address that they have used, and it may be restored from the data
+//! directory of a stopped node.
 //!
-//! A node also keeps where the names of its peers led last. So it finds them after a restart, while no name server
-//! answers.
+//! The last resolved IP addresses of peer host names are also stored, so that a restarted node can reach its peers
+//! while DNS is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,10 +18,10 @@ const FILE: &str = "addresses";
 const HOSTS_FILE: &str = "hosts";
 const MAGIC: [u8; 8] = *b"LHADDRES";
 const VERSION: u8 = 1;
-/// Above this, the oldest are forgotten. A node that moves every day reaches it after months.
+/// Beyond this limit, the oldest addresses are dropped. A node that moves daily takes months to reach it.
 const ADDRESSES_MAX: usize = 256;
 
-/// The addresses, newest last.
+/// Addresses that nodes have used, newest last.
 #[derive(Debug, Default)]
 pub(crate) struct PastAddresses(Mutex<Vec<String>>);
 
@@ -44,16 +44,16 @@ impl PastAddresses {
     }
 }
 
-/// What a node knows of where its peers are.
+/// The persisted addresses of a node's peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PeerLocations {
-    /// The addresses at which they have been, newest last.
+    /// Addresses that the peers have used, newest last.
     pub(crate) addresses: Vec<String>,
-    /// Where their names lead.
+    /// The resolved IP addresses of each host name.
     pub(crate) hosts: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
-/// Reads this from a data folder. Without it a node works as before, so a damaged file is only logged.
+/// Reads the peer locations from a data directory. A node can run without them, so a corrupt file is only logged.
 pub(crate) fn read(data_dir: &Path) -> PeerLocations {
     let lines = |file: &str| match files::read_record(&data_dir.join(file), MAGIC, VERSION) {
         Ok(text) => String::from_utf8_lossy(&text.unwrap_or_default()).lines().map(ToOwned::to_owned).collect(),
@@ -69,7 +69,7 @@ pub(crate) fn read(data_dir: &Path) -> PeerLocations {
     PeerLocations { addresses: lines(FILE), hosts: lines(HOSTS_FILE).iter().filter_map(host).collect() }
 }
 
-/// Writes what differs from `written`, durably.
+/// Durably writes the files whose contents differ from `written`.
 pub(crate) fn write(data_dir: &Path, written: &PeerLocations, known: &PeerLocations) -> Result<(), RecordError> {
     let write = |file: &str, lines: &[String]| {
         files::write_record(&data_dir.join(file), MAGIC, VERSION, lines.join("\n").as_bytes())

@@ -1,26 +1,26 @@
-//! What errors and states advise an operator to do.
+//! Advice for operators, for use in error and status messages.
 //!
-//! A data folder may hold the only copy of the locks. So no advice begins with emptying one, and none ends with deleting
-//! it: a folder that was moved away can be looked at later.
+//! A data directory may hold the only copy of the locks. The advice is therefore never to empty or delete one, but to
+//! move it aside, where it can be inspected later.
 
 use std::io::{Error, ErrorKind};
 
 use leasehold_state_machine::storage::files::RecordError;
 use leasehold_state_machine::storage::{CheckpointError, SnapshotError};
 
-/// For a node whose own data are of no use.
+/// Advice for a node whose data is unusable.
 pub(crate) const REPLACE_DATA_DIR: &str = "Run `leasehold cluster status` against another node. If it shows a leader and \
      reports no errors, no locks have been lost: move this data directory aside and restart this node, and it \
      will rejoin. Otherwise this directory may be the only copy: keep it, and see \"Loss of quorum\" in \
      docs/runbook.md";
 
-/// For a node that does not reach a majority.
+/// Advice for a node that cannot reach a majority.
 pub(crate) const CHECK_OTHER_NODES: &str = "Run `leasehold cluster status` against every other node before you change \
      anything. If any of them shows a leader and reports no errors, the cluster is available and only this node is cut \
      off. Otherwise see \"Loss of quorum\" in docs/runbook.md";
 
-/// What to do about a file that cannot be used. Only its content can be damaged. A missing permission, too many open
-/// files or a failing disk say nothing about that.
+/// Returns advice for a file that cannot be used. Only invalid contents indicate corruption. Missing permissions, too
+/// many open files and disk errors do not.
 pub(crate) fn for_io_error(error: &Error) -> &'static str {
     match error.kind() {
         ErrorKind::InvalidData | ErrorKind::UnexpectedEof => REPLACE_DATA_DIR,
@@ -35,7 +35,7 @@ pub(crate) fn for_io_error(error: &Error) -> &'static str {
     }
 }
 
-/// An error with what to do about it.
+/// Formats the error together with advice.
 pub(crate) fn describe_record_error(error: &RecordError) -> String {
     match error {
         RecordError::Io { source, .. } => format!("{error}. {}", for_io_error(source)),
@@ -44,7 +44,7 @@ pub(crate) fn describe_record_error(error: &RecordError) -> String {
     }
 }
 
-/// The same for a snapshot that a node cannot start without.
+/// Formats the error together with advice, for a snapshot that the node needs in order to start.
 pub(crate) fn describe_snapshot_error(error: &SnapshotError) -> String {
     match error {
         SnapshotError::Io { source, .. } => format!("{error}. {}", for_io_error(source)),
@@ -56,7 +56,7 @@ pub(crate) fn describe_snapshot_error(error: &SnapshotError) -> String {
     }
 }
 
-/// The same for a checkpoint that no snapshot and no log can replace.
+/// Formats the error together with advice, for a checkpoint that cannot be rebuilt from a snapshot and the log.
 pub(crate) fn describe_checkpoint_error(error: &CheckpointError) -> String {
     let advice = error.as_io_error().map_or(REPLACE_DATA_DIR, for_io_error);
     format!("{error}. It cannot be rebuilt from a snapshot or the log, so the directory was left unchanged. {advice}")

@@ -1,4 +1,4 @@
-//! The marks that a node leaves in its data folder when it must never serve from it again.
+//! Markers that a node writes to its data directory when it must never serve that data again.
 
 use std::path::{Path, PathBuf};
 
@@ -9,14 +9,14 @@ use crate::types::StartError;
 
 const VERSION: u8 = 1;
 
-/// Why a data folder is of no use any more.
+/// The reason why a data directory can no longer be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopMarker {
-    /// Its tables differ from the cluster's.
+    /// The node's state differs from the cluster's.
     Diverged,
-    /// Another cluster took the place of its own.
+    /// The node's cluster was replaced by another one.
     Retired,
-    /// The cluster has gone on without its last entries. The next start sets the data aside.
+    /// The cluster has continued without this node's last entries. The next start moves the data aside.
     LogConflict,
 }
 
@@ -30,18 +30,17 @@ impl StopMarker {
     }
 }
 
-/// Leaves a mark, durably.
+/// Durably writes a marker.
 pub(crate) fn write(data_dir: &Path, marker: StopMarker, reason: &str) -> Result<(), RecordError> {
     let (name, magic) = marker.name_and_magic();
     files::write_record(&data_dir.join(name), magic, VERSION, reason.as_bytes())
 }
 
-/// Where a mark is.
 pub(crate) fn path(data_dir: &Path, marker: StopMarker) -> PathBuf {
     data_dir.join(marker.name_and_magic().0)
 }
 
-/// Why a folder has a mark. None: it has none. A damaged mark is one, too.
+/// Returns the reason recorded in the marker, or `None` if there is no marker. A corrupt marker counts as present.
 pub(crate) fn read(data_dir: &Path, marker: StopMarker) -> Result<Option<String>, StartError> {
     match files::read_record(&path(data_dir, marker), marker.name_and_magic().1, VERSION) {
         Ok(reason) => Ok(reason.map(|reason| String::from_utf8_lossy(&reason).into_owned())),
@@ -50,7 +49,7 @@ pub(crate) fn read(data_dir: &Path, marker: StopMarker) -> Result<Option<String>
     }
 }
 
-/// Refuses a folder that is of no use any more.
+/// Fails if the directory is marked as diverged or retired.
 pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
     for (marker, to_error) in [
         (StopMarker::Diverged, StartError::Diverged as fn(String) -> StartError),

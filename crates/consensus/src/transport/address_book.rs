@@ -1,8 +1,10 @@
-//! Where peers are reached. Addresses are hints: what counts is who answers there.
+//! Tracks the addresses of peers. An address is only a hint, and is verified against the identity of the node that
+//! responds.
 //!
-//! A node that moves is started at its new address, and nobody else is told. It finds the others by its own settings,
-//! and each message says where it comes from. If all nodes move at once, each has the new addresses in its settings. So
-//! no address in the membership has to change, and none needs a majority to be found.
+//! To move a node, an operator restarts it at its new address without reconfiguring the others. The node finds its
+//! peers through its own configuration, and includes its address in every message. If all nodes move together, each has
+//! the new addresses in its configuration. The addresses in the membership therefore never have to change, and finding
+//! a peer does not require a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,42 +17,42 @@ use crate::storage::past_addresses::PastAddresses;
 use crate::transport::Transport;
 use crate::types::{Member, RaftId, node_number};
 
-/// The pause between two searches for a peer, at first and at most.
+/// Bounds of the backoff between searches for a peer.
 const SEARCH_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const SEARCH_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// What this node knows of the addresses of its peers.
+/// The known addresses of this node's peers.
 pub(crate) struct AddressBook {
-    /// Where peers reach this node.
+    /// This node's peer address.
     pub(crate) own_address: String,
-    /// The peers in this node's settings, by the number of the node.
+    /// The peer addresses in this node's configuration, by node number.
     configured: BTreeMap<u64, String>,
     peers: Mutex<BTreeMap<RaftId, PeerAddresses>>,
     past_addresses: PastAddresses,
-    /// Where Redis clients reach this node. Empty while it takes none.
+    /// The address of this node's Redis listener, or empty if there is none.
     redis_address: Mutex<String>,
-    /// A member of a formed cluster that took this node, which has no data, for a member too.
+    /// A member of an existing cluster that has contacted this node as a fellow member, although this node has no data.
     contacting_member: Mutex<Option<String>>,
     search_requested: Notify,
-    /// Counts how often a peer was found elsewhere, or again.
+    /// Incremented whenever a peer changes its address or becomes reachable again.
     address_changes: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct PeerAddresses {
-    /// Where the peer answered last, under its id and with its data folder.
+    /// The last address at which the peer responded with the expected Raft id and incarnation.
     verified_address: Option<String>,
-    /// Where its clients reach it, as it said there.
+    /// The client address that the peer reported in that response.
     client_address: Option<String>,
-    /// Where it says that it is.
+    /// The address that the peer includes in its messages.
     advertised_address: Option<String>,
     is_suspect: bool,
-    /// Why it answered nowhere, as the log has it. None: it answered when it was last searched for.
+    /// The last logged reason why the peer is unreachable, or `None` if the last search found it.
     unreachable_reason: Option<String>,
 }
 
 impl AddressBook {
-    /// `past` are addresses that nodes are known to have had.
+    /// `past` lists addresses that nodes are known to have used.
     pub(crate) fn new(own_address: String, configured: BTreeMap<u64, String>, past_addresses: Vec<String>) -> Self {
         let past_addresses = PastAddresses::new(past_addresses);
         configured.values().chain([&own_address]).for_each(|address| past_addresses.record(address));
@@ -66,37 +68,35 @@ impl AddressBook {
         }
     }
 
-    /// Notes where Redis clients reach this node from now on.
     pub(crate) fn set_redis_address(&self, address: String) {
         *self.redis_address.lock() = address;
     }
 
-    /// Where Redis clients reach this node. Empty while it takes none.
+    /// Returns the address of this node's Redis listener, or an empty string if there is none.
     pub(crate) fn redis_address(&self) -> String {
         self.redis_address.lock().clone()
     }
 
-    /// The nodes in this node's settings, itself included.
+    /// Returns the configured node numbers, including this node's.
     pub(crate) fn configured(&self) -> Vec<u64> {
         self.configured.keys().copied().collect()
     }
 
-    /// The same, with their addresses.
     pub(crate) fn configured_addresses(&self) -> &BTreeMap<u64, String> {
         &self.configured
     }
 
-    /// Whether this node's settings have this address.
     pub(crate) fn is_configured(&self, address: &str) -> bool {
         self.configured.values().any(|listed| listed == address)
     }
 
-    /// All addresses that nodes of this cluster are known to have had.
+    /// Returns all addresses that nodes of this cluster are known to have used.
     pub(crate) fn past_addresses(&self) -> Vec<String> {
         self.past_addresses.all()
     }
 
-    /// The addresses at which no member answers this node. A node that nobody misses may be there.
+    /// Returns the known addresses at which no current member is reachable. A node that is not a member may be running
+    /// at any of them.
     pub(crate) fn unreached_addresses(&self, members: &[(RaftId, Member)]) -> BTreeSet<String> {
         let recorded = members.iter().map(|(_, member)| member.peer_address.clone());
         let mut addresses: BTreeSet<String> = self.past_addresses.all().into_iter().chain(recorded).collect();
@@ -108,42 +108,43 @@ impl AddressBook {
         addresses
     }
 
-    /// Changes when a peer was found elsewhere, or again.
+    /// Returns a receiver that is notified when a peer changes its address or becomes reachable again.
     pub(crate) fn address_changes(&self) -> watch::Receiver<u64> {
         self.address_changes.subscribe()
     }
 
-    /// Notes that a member of a formed cluster looks for the data that this node had.
+    /// Records that a member of an existing cluster expects this node to have data.
     pub(crate) fn record_contacting_member(&self, node: u64, address: &str) {
         *self.contacting_member.lock() = Some(format!("{node}={address}"));
     }
 
-    /// Such a member, as settings list it.
+    /// Returns that member, if any, in the configuration syntax `NUMBER=ADDRESS`.
     pub(crate) fn contacting_member(&self) -> Option<String> {
         self.contacting_member.lock().clone()
     }
 
-    /// The best known address of a peer. Ask for it at every dial.
+    /// Returns the most likely address of a peer. Call this for every connection attempt instead of caching the result.
     pub(crate) fn address(&self, id: RaftId, member: &Member) -> String {
-        // Until it has answered once, nothing is known for sure.
+        // Trigger a search unless the peer's address has been verified.
         if self.peers.lock().get(&id).is_none_or(|known| known.is_suspect) {
             self.mark_suspect(id);
         }
         self.candidates(id, member).swap_remove(0)
     }
 
-    /// Where a peer answered last. Only there does a refused connection mean that its process has ended.
+    /// Returns the address at which the peer last responded. A refused connection implies that the peer's process has
+    /// exited only at this address.
     pub(crate) fn verified_address(&self, id: RaftId) -> Option<String> {
         self.peers.lock().get(&id)?.verified_address.clone()
     }
 
-    /// Where clients of a member reach it.
+    /// Returns the client address that the member last reported, or else the one in the membership.
     pub(crate) fn client_address(&self, id: RaftId, member: &Member) -> String {
         let known = self.peers.lock().get(&id).and_then(|known| known.client_address.clone());
         known.unwrap_or_else(|| member.client_address.clone())
     }
 
-    /// Notes that a message came from this member, and where that says that it is.
+    /// Records the address that a member advertised in a message, and triggers a search if it is new.
     pub(crate) fn record_advertised(&self, id: RaftId, address: Option<&str>) {
         let mut known = self.peers.lock();
         let is_new = match known.get(&id) {
@@ -157,7 +158,7 @@ impl AddressBook {
         }
     }
 
-    /// Notes that a peer did not answer as expected. It is searched for at all its addresses.
+    /// Records that a peer did not respond as expected, and triggers a search at all of its addresses.
     pub(crate) fn mark_suspect(&self, id: RaftId) {
         self.peers.lock().entry(id).or_default().is_suspect = true;
         self.search_requested.notify_one();
@@ -179,7 +180,7 @@ impl AddressBook {
         known.is_suspect = false;
     }
 
-    /// All addresses that a peer may have, the most likely one first. There is at least one.
+    /// Returns the possible addresses of a peer, most likely first. The list is never empty.
     fn candidates(&self, id: RaftId, member: &Member) -> Vec<String> {
         let (verified_address, advertised_address) = {
             let known = self.peers.lock();
@@ -200,7 +201,7 @@ impl AddressBook {
         addresses
     }
 
-    /// Searches for every peer that is in doubt, until the future is dropped.
+    /// Searches for suspect peers until the future is dropped.
     pub(crate) async fn search(&self, peers: impl Fn() -> Vec<(RaftId, Member)>, transport: &Transport) {
         loop {
             self.search_requested.notified().await;
@@ -219,7 +220,8 @@ impl AddressBook {
         }
     }
 
-    /// Logs it when a peer falls silent, when the reason changes, and when the peer is back.
+    /// Records the result of a search. Logs when a peer becomes unreachable, when the reason changes, and when it is
+    /// reachable again.
     fn update_reachability(&self, id: RaftId, unreachable_reason: Option<String>) {
         let mut known = self.peers.lock();
         let known = known.entry(id).or_default();
@@ -239,7 +241,7 @@ impl AddressBook {
         }
     }
 
-    /// Why peers answer nowhere, in words for people. Leaves out those that do not matter any more.
+    /// Returns a human-readable reason for each unreachable peer, except for removed ones.
     pub(crate) fn unreachable_reasons(&self, is_removed: impl Fn(RaftId) -> bool) -> Vec<String> {
         let known = self.peers.lock();
         let why = |(id, known): (&RaftId, &PeerAddresses)| {
@@ -248,12 +250,12 @@ impl AddressBook {
         known.iter().filter(|(id, _)| !is_removed(**id)).filter_map(why).collect()
     }
 
-    /// Looks for a peer at all its addresses. Returns where it answers now.
+    /// Probes all possible addresses of a peer, and returns the one at which it responds.
     pub(crate) async fn find(&self, id: RaftId, member: &Member, transport: &Transport) -> Option<String> {
         self.try_find(id, member, transport).await.ok()
     }
 
-    /// The same, with the reason if it answers nowhere.
+    /// Like `find`, but returns the reason if the peer is unreachable.
     async fn try_find(&self, id: RaftId, member: &Member, transport: &Transport) -> Result<String, String> {
         let candidates = self.candidates(id, member);
         let probed = candidates.into_iter().map(|address| async move {
@@ -303,7 +305,7 @@ mod tests {
         assert!(book.unreachable_reasons(|id| id == joined).is_empty());
         book.update_reachability(joined, None);
         assert!(book.unreachable_reasons(|_| false).is_empty());
-        // It says the same with every message.
+        // Advertising the same address again does not trigger a search.
         book.record_advertised(joined, Some("said:1"));
         assert!(!book.is_suspect(joined));
     }

@@ -1,4 +1,4 @@
-//! Connections to peers. No other module opens any.
+//! Connections to peers. No other module opens peer connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
@@ -23,9 +23,10 @@ use crate::types::Member;
 use crate::types::clock::Clock;
 use crate::types::timing::{ROUND_TRIP_MAX, Timing};
 
-/// The largest message between peers. It is larger than the largest batch of entries.
+/// Maximum size of a peer message. It exceeds the largest batch of entries.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// TCP and TLS at the longest round trip. On a faster network, a call times out first and replaces the connection.
+/// Allows for the TCP and TLS handshakes at the longest round trip. On a faster network, a call times out first and
+/// replaces the connection.
 const CONNECT_TIMEOUT: Duration = ROUND_TRIP_MAX.saturating_mul(4);
 /// On a fast network, a node that does not respond within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -37,25 +38,26 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const CLUSTER_HEADER: &str = "leasehold-cluster";
 pub(crate) const FROM_HEADER: &str = "leasehold-from";
 pub(crate) const TO_HEADER: &str = "leasehold-to";
-/// Where peers reach the sender.
+/// The sender's peer address.
 pub(crate) const ADDRESS_HEADER: &str = "leasehold-address";
 
-/// On a stream of appends: they are heartbeats, whose answers say nothing of the log. See `heartbeats`.
+/// Marks an append stream as carrying heartbeats, whose responses do not reflect the state of the log. See
+/// `raft::heartbeats`.
 pub(crate) const HEARTBEATS_HEADER: &str = "leasehold-heartbeats";
 
-/// What a connection is for. A snapshot must not hold up appends, and neither of them a vote or a heartbeat.
+/// Each purpose has its own connection, so that snapshots do not delay appends, and neither delays votes or heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionPurpose {
     Append,
-    /// Heartbeats, votes, read indexes, status.
+    /// Heartbeats, votes, read indexes and status requests.
     Control,
     Snapshot,
     Forward,
-    /// Word to the nodes of a lost cluster, whose addresses this cluster may use again.
+    /// Notifications to the nodes of a replaced cluster, whose addresses this cluster may have reused.
     Retire,
 }
 
-/// One end of a peer message: a node and the name of its data folder.
+/// The sender or recipient of a peer message: a Raft id and the incarnation of its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PeerId {
     pub(crate) node: u64,
@@ -99,27 +101,27 @@ impl Transport {
         Arc::new(Self { address_book, timing, links, clocks, identity, dialer, channels: Mutex::default() })
     }
 
-    /// Whether this node takes TLS: `none`, `optional` or `required`.
+    /// Returns this node's TLS mode: `none`, `optional` or `required`.
     pub(crate) fn encryption(&self) -> &'static str {
         self.dialer.encryption()
     }
 
-    /// Where the names of peers lead.
+    /// Returns the resolved IP addresses of the peers' host names.
     pub(crate) fn known_hosts(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
         self.dialer.hosts().known()
     }
 
-    /// What this node proves itself with, and whom it trusts.
+    /// Describes the credentials that this node presents and trusts.
     pub(crate) fn secrets(&self) -> Vec<String> {
         self.dialer.present_secrets()
     }
 
-    /// A client of a member, wherever it is now.
+    /// Returns a client for the member's most likely address.
     pub(crate) fn member_client(&self, id: u64, member: &Member, purpose: ConnectionPurpose) -> Result<Client, Status> {
         self.client(&self.address_book.address(id, member), purpose)
     }
 
-    /// A client of the peer at `address`; connects when first used.
+    /// Returns a client for the peer at `address`. It connects on first use.
     pub(crate) fn client(&self, address: &str, purpose: ConnectionPurpose) -> Result<Client, Status> {
         let mut channels = self.channels.lock();
         let key = (address.to_owned(), purpose);
@@ -135,18 +137,18 @@ impl Transport {
         Ok(client.max_decoding_message_size(PEER_MESSAGE_BYTES_MAX).max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
     }
 
-    /// Drops a connection that stopped answering. The next call then makes a new one instead of waiting for TCP.
+    /// Drops an unresponsive connection, so that the next call reconnects instead of waiting for a TCP timeout.
     pub(crate) fn drop_connection(&self, address: &str, purpose: ConnectionPurpose) {
         self.channels.lock().remove(&(address.to_owned(), purpose));
     }
 
-    /// Drops all connections to an address, because another node than expected answers there. They would last as long
-    /// as that node does, even if the name in the address leads to the right one by now.
+    /// Drops all connections to an address at which an unexpected node responds. They would otherwise stay connected to
+    /// that node even after the host name resolves to the right one.
     pub(crate) fn drop_connections_to(&self, address: &str) {
         self.channels.lock().retain(|(connected, _), _| connected != address);
     }
 
-    /// Asks who answers at an address.
+    /// Requests the identity of the node at `address`.
     pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, Status> {
         let mut client = self.client(address, ConnectionPurpose::Control)?;
         let timeout = self.timing.call_timeout(IDENTIFY_TIMEOUT);
@@ -159,12 +161,12 @@ impl Transport {
         }
     }
 
-    /// Whether this member answers at an address, with the data folder by which it is known.
+    /// Returns whether the node at `address` has the member's Raft id and incarnation.
     pub(crate) async fn is_member_at(&self, address: &str, id: u64, member: &Member) -> bool {
         self.verify_member_at(address, id, member).await.is_ok()
     }
 
-    /// The same. Returns where its clients reach it, or why it does not answer.
+    /// Like `is_member_at`, but returns the member's client address, or the reason for the failure.
     pub(super) async fn verify_member_at(&self, address: &str, id: u64, member: &Member) -> Result<String, String> {
         let response = self.identify(address).await.map_err(|status| match status.source() {
             Some(cause) => net::root_cause(cause),
@@ -177,8 +179,8 @@ impl Transport {
         Err("the peer at this address has a different node ID or data directory than expected".to_owned())
     }
 
-    /// Whether the host refuses the connection because no process listens there. Neither silence nor a connection says
-    /// anything.
+    /// Returns whether the host refuses connections, which means that no process is listening. A timeout or a
+    /// successful connection is inconclusive.
     pub(crate) async fn is_connection_refused(&self, address: &str, probes_max: u32) -> bool {
         let Ok(endpoint) = Endpoint::from_shared(format!("http://{address}")) else { return false };
         let endpoint = endpoint.connect_timeout(PROBE_TIMEOUT + 2 * self.timing.round_trip());
@@ -191,7 +193,7 @@ impl Transport {
         false
     }
 
-    /// A request that names the cluster and both ends.
+    /// Builds a request with headers that identify the cluster, the sender and the recipient.
     pub(crate) fn request<T>(&self, target: u64, member: &Member, message: T) -> Request<T> {
         let mut request = self.with_sender(message);
         let to = PeerId { node: target, incarnation: member.incarnation };
@@ -199,14 +201,14 @@ impl Transport {
         request
     }
 
-    /// A request that names the cluster and the sender, with its address.
+    /// Builds a request with headers that identify the cluster, the sender and the sender's address.
     pub(crate) fn with_sender<T>(&self, message: T) -> Request<T> {
         let identity = self.identity.get();
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
         let from = PeerId { node: identity.node_id, incarnation: identity.incarnation };
         metadata.insert(FROM_HEADER, from.to_header());
-        // A name that is not ASCII does not fit a header. Peers then know the address from their settings only.
+        // A non-ASCII address cannot be sent in a header. Peers must then get it from their configuration.
         if let Ok(address) = self.address_book.own_address.parse() {
             metadata.insert(ADDRESS_HEADER, address);
         }
@@ -229,7 +231,6 @@ impl Transport {
     }
 }
 
-/// The cluster that a peer message names.
 pub(crate) fn parse_cluster_header(metadata: &MetadataMap) -> Result<Option<ClusterId>, Status> {
     let Some(value) = metadata.get(CLUSTER_HEADER) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
@@ -238,7 +239,6 @@ pub(crate) fn parse_cluster_header(metadata: &MetadataMap) -> Result<Option<Clus
     Ok(Some(ClusterId(id)))
 }
 
-/// One end that a peer message names.
 pub(crate) fn parse_peer_header(metadata: &MetadataMap, header: &'static str) -> Result<PeerId, Status> {
     let text = metadata.get(header).and_then(|value| value.to_str().ok()).unwrap_or_default();
     PeerId::parse(text).ok_or_else(|| Status::invalid_argument(format!("{header} is missing or malformed")))

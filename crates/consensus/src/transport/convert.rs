@@ -1,4 +1,4 @@
-//! openraft's types, and a node's role, to and from the peer protocol.
+//! Conversions between the peer protocol and openraft's types or a node's role.
 
 use bytes::Bytes;
 use leasehold_proto::peer as pb;
@@ -8,7 +8,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteR
 
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Role, Term, TypeConfig, Vote, decode_membership};
 
-/// A message from a peer that makes no sense.
+/// A peer message with a missing or invalid field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed peer message: {0}")]
 pub(crate) struct MalformedMessage(pub(crate) String);
@@ -85,7 +85,7 @@ pub(crate) fn append_from_pb(request: pb::AppendRequest) -> Result<AppendEntries
     })
 }
 
-/// What a follower answers to an append: the last durable log id, or why it did not take the entries.
+/// A follower's response to an append: the last durable log id, or the reason for rejecting the entries.
 pub(crate) type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
 
 pub(crate) fn append_result_to_pb(result: AppendResult) -> pb::AppendResponse {

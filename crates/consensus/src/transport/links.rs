@@ -1,4 +1,4 @@
-//! What this node has measured about its peers: round trips, clock offsets and health. `probe` records them.
+//! Measurements of this node's peers: round trips, clock offsets and health. `leader::probe` records them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,15 +13,16 @@ const SAMPLES: usize = 5;
 /// Variation that a busy machine adds to any sample.
 const JITTER_ALLOWANCE: Duration = Duration::from_millis(5);
 
-/// A larger clock skew is reported. The alert in `deploy/monitoring` has the same threshold.
+/// Clock skew above this threshold is reported. The alert in `deploy/monitoring` uses the same value.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2);
 
-/// What one node has measured.
+/// The round trips and clock skew measured by one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Measurements {
     /// The round trip to each reachable member, by node number.
     pub round_trips: BTreeMap<u64, Duration>,
-    /// This node's wall clock minus the median of the voters' wall clocks. None if no other voter reports its clock.
+    /// This node's wall clock minus the median of the voters' wall clocks, or `None` if no other voter reports its
+    /// clock.
     pub clock_skew_ms: Option<i64>,
 }
 
@@ -36,7 +37,7 @@ impl Measurements {
         self.round_trips.iter().map(|(node, time)| pb::RoundTrip { node: *node, micros: micros(time) }).collect()
     }
 
-    /// The clock skew, if it exceeds [`CLOCK_SKEW_MAX`], as a predicate such as "is 5s ahead of the other nodes".
+    /// Describes the clock skew if it exceeds [`CLOCK_SKEW_MAX`], for example "is 5s ahead of the other nodes".
     pub(crate) fn describe_clock_skew(&self) -> Option<String> {
         let skew_ms = self.clock_skew_ms?;
         let skew = Duration::from_millis(skew_ms.unsigned_abs());
@@ -46,13 +47,13 @@ impl Measurements {
     }
 }
 
-/// What a member's response to a probe showed.
+/// The result of a successful probe of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ProbeReport {
-    /// Its wall clock minus this node's. None for a learner, and for a build that does not report its clock.
+    /// The member's wall clock minus this node's. `None` for learners and for builds that do not report their clock.
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) leader_priority: u32,
-    /// It is a voter, has caught up, follows the same leader as this node, and reaches a majority.
+    /// Whether the member is a voter, has caught up, follows the same leader as this node, and can reach a majority.
     pub(crate) can_lead: bool,
 }
 
@@ -62,12 +63,13 @@ pub(crate) struct Links(Mutex<BTreeMap<RaftId, Link>>);
 
 #[derive(Debug, Default)]
 struct Link {
-    /// Oldest first. They are kept while the peer is down, so that timeouts fit when it returns.
+    /// Round-trip samples, oldest first. They are kept while the peer is down, so that timeouts are suitable when it
+    /// returns.
     samples: VecDeque<Duration>,
     was_probed: bool,
-    /// None if the last probe failed.
+    /// `None` if the last probe failed.
     report: Option<ProbeReport>,
-    /// Monotonic time since which every report had `can_lead`.
+    /// Monotonic time since which every report has had `can_lead` set.
     can_lead_since: Option<Duration>,
 }
 
@@ -80,7 +82,7 @@ impl Link {
 }
 
 impl Links {
-    /// Adds the peers that are new, and removes all others.
+    /// Starts tracking new peers, and stops tracking those not in `peers`.
     pub(crate) fn set_peers(&self, peers: &[RaftId]) {
         let mut links = self.0.lock();
         links.retain(|id, _| peers.contains(id));
@@ -89,7 +91,7 @@ impl Links {
         }
     }
 
-    /// Whether a sample is far above the round trip measured so far.
+    /// Returns whether a sample is far above the round trip measured so far.
     pub(crate) fn is_outlier(&self, id: RaftId, sample: Duration) -> bool {
         let known = self.0.lock().get(&id).and_then(Link::round_trip).unwrap_or_default();
         sample > known + known / 2 + JITTER_ALLOWANCE
@@ -104,7 +106,7 @@ impl Links {
         }
     }
 
-    /// Records the result of a probe. `report` is None if the member did not respond.
+    /// Records the result of a probe. `report` is `None` if the member did not respond.
     pub(crate) fn set_report(&self, id: RaftId, report: Option<ProbeReport>, now: Duration) {
         if let Some(link) = self.0.lock().get_mut(&id) {
             let can_lead = report.is_some_and(|report| report.can_lead);
@@ -117,12 +119,12 @@ impl Links {
         self.0.lock().values().filter_map(Link::round_trip).max().unwrap_or_default()
     }
 
-    /// Whether the first probe of some peer is still in flight.
+    /// Returns whether the first probe of any peer is still in flight.
     pub(crate) fn is_measuring(&self) -> bool {
         self.0.lock().values().any(|link| !link.was_probed)
     }
 
-    /// The priority and id of each peer that has been able to lead since `since` or earlier.
+    /// Returns the priority and id of each peer that has been able to lead continuously since `since`.
     pub(crate) fn leader_candidates(&self, since: Duration) -> Vec<(u32, RaftId)> {
         let links = self.0.lock();
         let stable = links.iter().filter(|(_, link)| link.can_lead_since.is_some_and(|from| from <= since));
@@ -139,10 +141,10 @@ impl Links {
     }
 }
 
-/// The own clock minus the median of all clocks, given the offsets of the other clocks from the own one.
+/// Returns the local clock minus the median of all clocks, given the offsets of the other clocks from the local one.
 ///
-/// Of two middle clocks, the one further from the own clock counts. Two nodes that disagree therefore both report the
-/// difference, because neither can determine which clock is wrong.
+/// With an even number of clocks, the middle one that is further from the local clock is used. Two nodes that disagree
+/// therefore both report the difference, because neither can determine which clock is wrong.
 fn clock_skew_ms(mut offsets: Vec<i64>) -> Option<i64> {
     if offsets.is_empty() {
         return None;

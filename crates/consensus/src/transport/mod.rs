@@ -1,4 +1,4 @@
-//! Connections to peers, their addresses, and what this node has measured about them.
+//! Connections to peers, their addresses, and measurements of them.
 
 pub(crate) mod address_book;
 mod connections;

@@ -1,14 +1,14 @@
-//! The current time according to the wall clocks of several nodes (RULES.md, M100).
+//! Estimates the current time from the wall clocks of several nodes (RULES.md, M100).
 //!
-//! Fencing tokens and terms follow this time. If it is too late, they run ahead, and a later restore issues lower ones.
-//! If it is too early, they repeat after a rollback. The median of three or more clocks is right despite one wrong
-//! clock. Two clocks cannot show which is wrong, so the later one counts.
+//! Fencing tokens and terms follow this time. If it is ahead, they run ahead too, and a later restore issues lower
+//! ones. If it is behind, they repeat after a rollback. The median of three or more clocks tolerates one wrong clock.
+//! With two clocks it is impossible to determine which is wrong, so the later one is used.
 //!
 //! Readings of peers are cached and advanced by this node's monotonic clock. An election therefore needs no extra round
-//! trip, and the last reading of a leader that has just died is the third one.
+//! trip, and the last reading of a leader that has just failed still serves as the third clock.
 //!
-//! The monotonic clock misses the time during which a machine is suspended or is a snapshot. All cached readings are
-//! then too early by the same amount, and would outvote a correct clock. The only symptom is that some clock steps
+//! The monotonic clock does not advance while a machine is suspended or saved as a VM snapshot. All cached readings are
+//! then behind by the same amount, and would outvote a correct clock. The only symptom is that some clock steps
 //! forward, so such a step invalidates the readings of all other peers until they are read again.
 
 use std::collections::BTreeMap;
@@ -21,19 +21,20 @@ use crate::types::clock::{Clock, EARLIEST_VALID_TIME};
 use crate::types::{RaftId, node_number};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How far a clock may be ahead of the next one. Less would refuse the right clock if the other node is a virtual
-/// machine that goes on from a snapshot, with the time of that.
+/// Maximum lead of a credible clock over the next-latest one. A smaller value would reject the correct clock if the
+/// other node is a VM that resumed from a snapshot with its old time.
 const AHEAD_MAX: Duration = DAY.saturating_mul(30);
-/// How far a clock may be ahead of what is known without other clocks. No cluster goes on for longer with one leader,
-/// and none is off for longer.
+/// Maximum lead of a clock over the last known time when no other clock is available. No cluster keeps the same leader,
+/// or stays offline, for longer than this.
 const AHEAD_WITHOUT_PEERS_MAX: Duration = DAY.saturating_mul(3_650);
-/// Readings that differ by at most this much agree. A reading is early by the time that its response took to arrive.
+/// Readings within this tolerance are considered to agree. A reading lags by the transit time of the response that
+/// carried it.
 const TOLERANCE: Duration = Duration::from_secs(1);
-/// How long a reading counts. At a drift of 0.1 %, its error stays within [`TOLERANCE`].
+/// How long a reading remains usable. At a drift of 0.1 %, its error stays within [`TOLERANCE`].
 const READING_AGE_MAX: Duration = Duration::from_secs(600);
-/// The longest wait for invalidated readings. The probe normally ends it after one round trip.
+/// Maximum wait for invalidated readings to be refreshed. The probe normally refreshes them within one round trip.
 const REREAD_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The fewest readings whose median tolerates a wrong one.
+/// The minimum number of readings whose median tolerates one wrong clock.
 const MEDIAN_READINGS_MIN: usize = 3;
 
 /// The latest reading of each peer's wall clock.
@@ -63,7 +64,7 @@ struct ClockReading {
     received_at: Duration,
     /// False once another clock has stepped forward.
     is_valid: bool,
-    /// False once a probe has failed. Nothing waits for such a peer.
+    /// False once a probe has failed. Readings of unreachable peers are not waited for.
     is_reachable: bool,
 }
 
@@ -86,20 +87,20 @@ impl PeerClocks {
         self.updated.notify_waiters();
     }
 
-    /// Records that no new reading is to be expected from the matching node numbers.
+    /// Records that no new readings are expected from the matching node numbers.
     pub(crate) fn mark_unreachable(&self, matches: impl Fn(u64) -> bool) {
         let mut readings = self.readings.lock();
         readings.peers.iter_mut().filter(|(node, _)| matches(**node)).for_each(|(_, peer)| peer.is_reachable = false);
         self.updated.notify_waiters();
     }
 
-    /// Returns when peers should be read again immediately.
+    /// Waits until the peers' clocks need to be read again.
     pub(crate) async fn invalidated(&self) {
         self.invalidated.notified().await;
     }
 
-    /// Waits for invalidated readings if the result depends on them. Returns immediately unless a clock has just
-    /// stepped forward.
+    /// Waits for invalidated readings to be refreshed, if the estimate depends on them. Returns immediately unless a
+    /// clock has just stepped forward.
     pub(crate) async fn wait_for_readings(&self) {
         let settled = async {
             loop {
@@ -110,12 +111,12 @@ impl PeerClocks {
                 updated.await;
             }
         };
-        // After the timeout, the remaining readings decide.
+        // On timeout, the estimate uses the remaining readings.
         let _timed_out = tokio::time::timeout(REREAD_WAIT_MAX, settled).await;
     }
 
-    /// The time since 1970 for tokens and terms, if a clock is credible. It is not much earlier than `known`, the time
-    /// of the latest token or term. Call [`Self::settle`] first.
+    /// Returns the Unix time to use for tokens and terms, or `None` if no clock is credible. The result is never much
+    /// earlier than `last_known`, the time of the latest token or term. Call [`Self::wait_for_readings`] first.
     pub(crate) fn estimate_now(&self, last_known: Duration) -> Option<Duration> {
         let (mut readings, own) = self.lock();
         let times = readings.times(own);
@@ -132,8 +133,8 @@ impl PeerClocks {
         estimate(last_known, &times)
     }
 
-    /// The time since 1970 for a bootstrap or a backup: the median, or this node's clock if there are too few readings.
-    /// Call [`Self::settle`] first.
+    /// Returns the Unix time to use for a bootstrap or a backup: the median, or this node's clock if there are too few
+    /// readings. Call [`Self::wait_for_readings`] first.
     pub(crate) fn median_or_own(&self) -> Duration {
         let has_median = {
             let (readings, own) = self.lock();
@@ -151,7 +152,8 @@ impl PeerClocks {
         readings.needs_reread(own)
     }
 
-    /// Also reads this node's clock, and handles a step of it.
+    /// Locks the readings and reads this node's clock. Invalidates the peers' readings if that clock has stepped
+    /// forward.
     fn lock(&self) -> (MutexGuard<'_, ClockReadings>, ClockReading) {
         let mut readings = self.readings.lock();
         let own = ClockReading {
@@ -173,7 +175,7 @@ impl PeerClocks {
 }
 
 impl ClockReadings {
-    /// The peers whose readings count, and their clocks at the time of `own`.
+    /// Returns the peers with usable readings, and their clocks extrapolated to the time of `own`.
     fn valid(&self, own: ClockReading) -> impl Iterator<Item = (u64, Duration)> {
         let counts = move |peer: &ClockReading| peer.is_valid && own.received_at <= peer.received_at + READING_AGE_MAX;
         self.peers
@@ -182,7 +184,7 @@ impl ClockReadings {
             .map(move |(node, peer)| (*node, peer.at(own.received_at)))
     }
 
-    /// All clocks that count, in ascending order. Never empty.
+    /// Returns all usable clock values, including `own`, in ascending order.
     fn times(&self, own: ClockReading) -> Vec<Duration> {
         let mut times: Vec<Duration> = self.valid(own).map(|(_, time)| time).chain([own.unix]).collect();
         times.sort_unstable();
@@ -192,7 +194,7 @@ impl ClockReadings {
     fn needs_reread(&self, own: ClockReading) -> bool {
         let is_conclusive = match self.times(own)[..] {
             [_] => false,
-            // The median of three lies between any two of them.
+            // If two clocks agree, a third cannot matter: the median of three lies between any two of them.
             [earlier, later] => later - earlier <= TOLERANCE,
             _ => true,
         };
@@ -210,12 +212,12 @@ impl ClockReading {
     }
 }
 
-/// This node's wall clock as peers receive it. Never 0, which stands for an older build.
+/// Returns this node's wall clock as reported to peers. Never returns 0, which denotes an older build.
 pub(crate) fn unix_ms(clock: &Clock) -> u64 {
     u64::try_from(clock.unix().as_millis()).unwrap_or(u64::MAX).max(1)
 }
 
-/// The upper median of the ascending `times`, limited to the latest credible one.
+/// Returns the upper median of the ascending `times`, capped at the latest credible one.
 fn estimate(last_known: Duration, times: &[Duration]) -> Option<Duration> {
     // Clocks that were reset to 1970 are certainly wrong, even if they are the majority.
     let possible = &times[times.partition_point(|time| *time < EARLIEST_VALID_TIME)..];
@@ -223,8 +225,8 @@ fn estimate(last_known: Duration, times: &[Duration]) -> Option<Duration> {
     Some(possible.get(possible.len() / 2).map_or(latest, |median| latest.min(*median)))
 }
 
-/// The latest of these clocks that is not too far ahead of the one before it. One that is far behind what is known is
-/// wrong, and says nothing about the others.
+/// Returns the latest clock that is not too far ahead of the next-latest one. Clocks far behind the last known time are
+/// wrong, and are ignored.
 fn latest_credible(last_known: Duration, mut clocks: Vec<Duration>) -> Option<Duration> {
     clocks.retain(|clock| *clock + AHEAD_MAX >= last_known);
     clocks.sort_unstable();
@@ -248,7 +250,7 @@ mod tests {
 
     const YEAR: u32 = 365;
 
-    /// Day 0 is in 1970. Other days count from the date of the build.
+    /// Day 0 is the Unix epoch. Other days are counted from `EARLIEST_VALID_TIME`.
     fn time(day: u32) -> Duration {
         if day == 0 { Duration::ZERO } else { EARLIEST_VALID_TIME + DAY * day }
     }
@@ -257,7 +259,7 @@ mod tests {
         u32::try_from((time - EARLIEST_VALID_TIME).as_secs() / DAY.as_secs()).unwrap()
     }
 
-    /// The latest token is from day 1000.
+    /// Estimates the day from clocks that show `days`, given that the latest token is from day 1000.
     fn estimated_day(days: &[u32]) -> Option<u32> {
         let mut times: Vec<Duration> = days.iter().copied().map(time).collect();
         times.sort_unstable();
@@ -317,7 +319,7 @@ mod tests {
     }
 
     impl ClockFixture {
-        /// Has read these days from nodes 2 and 3, twice.
+        /// Records two readings each from nodes 2 and 3, whose clocks show `days`.
         fn new(days: [u32; 2]) -> Self {
             let time = Arc::new(ManualTime(Mutex::new((Duration::ZERO, time(1_000)))));
             let clock = Clock::new(Arc::clone(&time) as Arc<dyn TimeSource>);
@@ -333,7 +335,7 @@ mod tests {
             self.peers.record(node, u64::try_from(time(day).as_millis()).unwrap());
         }
 
-        /// None while `settle` waits.
+        /// Returns `None` if `wait_for_readings` would block.
         fn estimated_day(&self) -> Option<u32> {
             self.peers.wait_for_readings().now_or_never()?;
             self.peers.estimate_now(time(1_000)).map(day)

@@ -1,4 +1,4 @@
-//! Who changed the cluster, and how.
+//! The audit log, which records who changed the cluster and how.
 
-/// The target of log lines that tell of such an act. A server writes them as JSON, whatever the format of its log.
+/// The tracing target of audit events. The server always writes them as JSON, regardless of its log format.
 pub const AUDIT_TARGET: &str = "audit";

@@ -4,7 +4,8 @@ use std::sync::OnceLock;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Set at run time: as a constant of this crate, it would rebuild the crate after an edit to any other one.
+/// Set at run time, because a compile-time constant would force a rebuild of this crate after an edit to any other
+/// crate.
 static BUILD_ID: OnceLock<&'static str> = OnceLock::new();
 
 /// Sets the build id. Only the first call has an effect.
@@ -12,13 +13,13 @@ pub fn set(id: &'static str) {
     BUILD_ID.get_or_init(|| id);
 }
 
-/// The build id, or an empty string if none was set.
+/// Returns the build id, or an empty string if none was set.
 #[must_use]
 pub fn get() -> &'static str {
     BUILD_ID.get().copied().unwrap_or_default()
 }
 
-/// The version with the build id as SemVer build metadata, such as `1.2.0+5f3a9c01`.
+/// Returns the version with the build id as SemVer build metadata, such as `1.2.0+5f3a9c01`.
 pub(crate) fn full_version() -> String {
     BUILD_ID.get().map_or_else(|| VERSION.to_owned(), |id| format!("{VERSION}+{id}"))
 }

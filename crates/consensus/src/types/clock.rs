@@ -1,4 +1,4 @@
-//! Real time: the only module of a server process that reads it.
+//! Access to real time. No other module of the server reads the system clocks.
 
 mod skewed;
 
@@ -9,51 +9,50 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// 2026-04-14 UTC, since 1970. No build of this is older, so a clock that shows less is wrong. Raise it with a release,
-/// and never above the day of that release.
+/// 2026-04-14 UTC as Unix time. No build is older, so a clock that shows an earlier time is wrong. Raise this with each
+/// release, but never beyond the release date.
 pub(crate) const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_776_124_800);
 
-/// Where a [`Clock`] gets its time from. Tests and simulation bring their own.
+/// The time source of a [`Clock`]. Tests and simulations supply their own.
 pub trait TimeSource: Send + Sync + 'static {
-    /// Time since an arbitrary, fixed origin; never goes back, does not count suspend.
+    /// Returns the time since an arbitrary, fixed origin. It never decreases, and excludes time spent suspended.
     fn monotonic(&self) -> Duration;
-    /// Time since 1970-01-01 UTC. Fencing tokens start from it; no decision about leases does.
+    /// Returns the time since the Unix epoch. It seeds fencing tokens, but is never used for lease decisions.
     fn unix(&self) -> Duration;
 }
 
-/// Reads real time. Cheap to clone.
+/// A source of monotonic and wall-clock time. Cheap to clone.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn TimeSource>);
 
 impl Clock {
-    /// The clocks of the operating system.
+    /// Returns the operating system's clock.
     #[must_use]
     pub fn system() -> Self {
         Self(Arc::new(SystemTimeSource))
     }
 
-    /// The clocks of the operating system, but faster, slower or offset, as a file says. This is for tests of what
-    /// clocks may do.
+    /// Returns the system clock with a rate and an offset that are controlled by a file, for testing clock faults.
     ///
-    /// The file has one line, `RATE_PPM WALL_OFFSET_S`, with whole numbers within bounds. It is read many times a
-    /// second. This fails if the file says something else from the start.
+    /// The file contains one line with two integers, `RATE_PPM WALL_OFFSET_S`, and is polled many times per second.
+    /// Fails if its initial contents are malformed or out of range.
     pub fn from_control_file(file: &Path) -> std::io::Result<Self> {
         skewed::SkewedTime::from_file(file).map(|source| Self(source))
     }
 
-    /// Another source of time.
+    /// Creates a clock with a custom time source.
     #[must_use]
     pub fn new(source: Arc<dyn TimeSource>) -> Self {
         Self(source)
     }
 
-    /// Time since an arbitrary, fixed origin; never goes back.
+    /// Returns the time since an arbitrary, fixed origin. It never decreases.
     #[must_use]
     pub fn monotonic(&self) -> Duration {
         self.0.monotonic()
     }
 
-    /// Time since 1970-01-01 UTC.
+    /// Returns the time since the Unix epoch.
     #[must_use]
     pub fn unix(&self) -> Duration {
         self.0.unix()
@@ -66,14 +65,15 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// The moment `duration` from now on the runtime's clock, for deadlines of calls and timers (never for leases).
+/// Returns the instant `duration` from now on the runtime's clock. Use it for request deadlines and timers, never for
+/// leases.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "this is the clock module")]
 pub fn deadline_after(duration: Duration) -> Instant {
     Instant::now() + duration
 }
 
-/// How long it is until `deadline`; zero when it has passed.
+/// Returns the time remaining until `deadline`, or zero if it has passed.
 #[must_use]
 pub fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(deadline_after(Duration::ZERO))

@@ -1,53 +1,53 @@
-//! What can go wrong with a call to a node, and with the node.
+//! Errors of requests to a node, and reasons why a node fails to start or stops.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::Denial;
 
-/// Why a command has no known outcome.
+/// The reason why a command has no known outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// No leader could be reached in time. The command has had and will have no effect.
+    /// No leader could be reached in time. The command was not applied and never will be.
     #[error("no leader{}; nothing was done", reason_suffix(.reason.as_deref()))]
     NoLeader {
-        /// When to try again.
+        /// The suggested delay before a retry.
         retry_after: Duration,
-        /// What is missing, if this node knows it.
+        /// The cause, if known.
         reason: Option<Arc<str>>,
     },
-    /// This node is no member of its cluster yet. The command has had and will have no effect.
+    /// This node is not yet a member of its cluster. The command was not applied and never will be.
     #[error("this node is not ready: {reason}; nothing was done")]
     NotReady {
-        /// What it waits for.
+        /// The condition that the node is waiting for.
         reason: String,
     },
-    /// Too many commands already wait. The command has had and will have no effect.
+    /// Too many commands are pending. The command was not applied and never will be.
     #[error("too many commands are pending (limit: {pending}), so this request would time out; nothing was done")]
     Busy {
-        /// Pending commands.
+        /// The number of pending commands.
         pending: usize,
     },
-    /// This node was cut off from the others for longer than the call may take. So it counted the call's deadline from
-    /// a time that was long past. The command has had and will have no effect.
+    /// This node was partitioned for longer than the request's timeout, so it computed the deadline from a stale log
+    /// time. The command was not applied and never will be.
     #[error("the call timed out because this node was partitioned from the cluster; nothing was done, so try again")]
     StaleDeadline,
-    /// The command was sent, and no outcome came back in time. It may have taken effect, or may do so later. The same
-    /// request may be sent again through any node.
+    /// The command was sent, but no outcome was received in time. It may have been applied, or may be applied later.
+    /// The same request can be retried through any node.
     #[error("timed out; it may have been applied")]
     OutcomeUnknown,
     /// The client lacks permission for the command.
     #[error(transparent)]
     Denied(Box<Denial>),
-    /// The command is larger than a log entry may be.
+    /// The command exceeds the size limit of a log entry.
     #[error("the request is {bytes} bytes, but the limit is {max}")]
     TooLarge {
-        /// Encoded size.
+        /// The encoded size, in bytes.
         bytes: usize,
-        /// The bound.
+        /// The limit, in bytes.
         max: usize,
     },
-    /// The operation needs a higher format level than the cluster has. Nothing was done.
+    /// The operation needs a higher format level than the cluster's. The command was not applied.
     #[error(
         "this operation needs format level {needed}, but the cluster is at level {level}: run `leasehold cluster \
          raise-level` once every node supports it; nothing was done"
@@ -55,7 +55,7 @@ pub enum SubmitError {
     LevelTooLow {
         /// The level that the operation needs.
         needed: u32,
-        /// The level in force.
+        /// The cluster's current level.
         level: u32,
     },
     /// The node is stopping.
@@ -63,21 +63,21 @@ pub enum SubmitError {
     Stopping,
 }
 
-/// Why a linearizable read was not possible.
+/// The reason why a linearizable read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader confirmed a read index in time.
     #[error("no leader confirmed the read in time{}", reason_suffix(.reason.as_deref()))]
     NoLeader {
-        /// When to try again.
+        /// The suggested delay before a retry.
         retry_after: Duration,
-        /// What is missing, if this node knows it.
+        /// The cause, if known.
         reason: Option<Arc<str>>,
     },
-    /// There is a leader, but this node lags behind it, or is no member yet.
+    /// There is a leader, but this node is lagging or is not yet a member.
     #[error("this node is not ready: {reason}")]
     NotReady {
-        /// What it waits for.
+        /// The condition that the node is waiting for.
         reason: String,
     },
     /// The node is stopping.
@@ -89,53 +89,53 @@ fn reason_suffix(reason: Option<&str>) -> String {
     reason.map_or_else(String::new, |reason| format!(": {reason}"))
 }
 
-/// Why a node does not start. The text names the file or the option, and says what to do.
+/// The reason why a node failed to start. The message names the file or option, and suggests a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A bad option.
+    /// An option is invalid.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error("{0}")]
     Data(String),
-    /// The cluster knows this node id by another data folder.
+    /// The data directory belongs to another node or cluster, or has been replaced.
     #[error("{0}")]
     Identity(String),
-    /// The data folder holds what needs a higher format level than this node supports. Nothing was changed in it.
+    /// The data directory needs a higher format level than this node supports. It was left unchanged.
     #[error("{0}")]
     UnsupportedLevel(String),
-    /// The tables in the data folder were found to differ from the cluster's.
+    /// The state in the data directory was found to differ from the cluster's.
     #[error("{0}")]
     Diverged(String),
-    /// openraft refused to start.
+    /// openraft failed to start.
     #[error("failed to start Raft: {0}")]
     Raft(String),
 }
 
-/// Why a node stopped by itself.
+/// The reason why a node stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StopReason {
-    /// [`crate::Node::shutdown`].
+    /// [`crate::Node::shutdown`] was called.
     Shutdown,
-    /// Storage failed (a failed fsync stops the node), or raft panicked.
+    /// Storage failed, for example in an fsync, or Raft panicked.
     Fatal(String),
-    /// The cluster knows this node id by another data folder.
+    /// This node's data directory is no longer a member of the cluster, or the cluster has been replaced.
     Identity(String),
-    /// The cluster has a higher format level than this node supports. The node stopped before its tables could differ.
+    /// The cluster's format level is higher than this node supports. The node stopped before its state could diverge.
     UnsupportedLevel(String),
-    /// The tables of this node differ from those of its cluster. The node must not serve with them again.
+    /// This node's state differs from the cluster's, and must not be served again.
     Diverged(String),
-    /// An older copy of a data folder was put back, and the cluster has gone on without the last entries of this node.
-    /// At its next start, the node sets its data aside and joins anew.
+    /// A data directory was rolled back, and the cluster has continued without this node's last entries. At its next
+    /// start, the node moves its data aside and rejoins.
     LogConflict(String),
 }
 
-/// An option that a node cannot start with.
+/// An invalid node option.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
 pub struct OptionsError {
     /// Name of the option.
     pub field: &'static str,
-    /// What is wrong, with the limit.
+    /// A description of the problem, including the violated limit.
     pub problem: String,
 }

@@ -1,6 +1,7 @@
-//! How long the steps of a node take, counted for its metrics.
+//! Latency histograms for a node's metrics.
 //!
-//! To note a time takes two additions. There is no lock and no allocation, because some of this is done for each entry.
+//! Recording a duration takes two atomic additions and no lock or allocation, because some histograms are updated for
+//! every entry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,23 +10,24 @@ use tokio::time::Instant;
 
 use crate::types::clock::deadline_after;
 
-/// Upper bounds of the buckets, in microseconds: from less than a fast disk takes to more than an election takes.
+/// Upper bounds of the buckets, in microseconds. They range from below the latency of a fast disk to above the duration
+/// of an election.
 const BOUNDS_MICROS: [u64; 12] =
     [500, 1_000, 2_000, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 5_000_000];
 
-/// Times in buckets, for a histogram.
+/// A point-in-time copy of a histogram.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct HistogramSnapshot {
-    /// Upper bounds of the buckets, in seconds. Another bucket without a bound follows.
+    /// Upper bounds of the buckets, in seconds. They are followed by one unbounded bucket.
     pub bounds: Vec<f64>,
-    /// How many times are in each bucket.
+    /// The number of samples in each bucket (not cumulative).
     pub counts: Vec<u64>,
-    /// The sum of all times, in seconds.
+    /// The sum of all samples, in seconds.
     pub sum_seconds: f64,
 }
 
 impl HistogramSnapshot {
-    /// Adds the times of another one with the same buckets.
+    /// Adds the samples of `other`, which must have the same buckets.
     pub(crate) fn merge(&mut self, other: &Self) {
         if self.counts.is_empty() {
             self.clone_from(other);
@@ -36,7 +38,7 @@ impl HistogramSnapshot {
     }
 }
 
-/// Counts how long one kind of step takes.
+/// A lock-free histogram of durations.
 #[derive(Debug, Default)]
 pub(crate) struct Histogram {
     counts: [AtomicU64; BOUNDS_MICROS.len() + 1],
@@ -44,7 +46,7 @@ pub(crate) struct Histogram {
 }
 
 impl Histogram {
-    /// Notes a step that has ended just now.
+    /// Records the time elapsed since `started_at`.
     pub(crate) fn record_since(&self, started_at: Instant) {
         self.record(now().saturating_duration_since(started_at));
     }
@@ -65,7 +67,7 @@ impl Histogram {
     }
 }
 
-/// When a step begins.
+/// Returns the current instant on the runtime's clock.
 pub(crate) fn now() -> Instant {
     deadline_after(Duration::ZERO)
 }

@@ -1,46 +1,45 @@
-//! Raft ids, and the numbers that people give to nodes.
+//! Raft ids, and the node numbers that operators assign.
 //!
-//! A founding member has the number of its node as its Raft id. A folder that joins later takes an id that no folder
-//! had before: 2^52, plus 42 bits of its incarnation, plus the number of the node. So it needs nobody's answer for it,
-//! the id tells the number, and it fits a number of JSON.
+//! An initial member uses its node number as its Raft id. A data directory that joins later gets a new id, composed of
+//! 2^52, 42 bits of its incarnation, and the node number. Such an id needs no coordination, encodes the node number,
+//! and is exactly representable as a JSON number.
 
 use crate::types::RaftId;
 
-/// The highest number of a node whose folder can join a formed cluster.
+/// The highest node number that can join an existing cluster.
 pub(crate) const NODE_NUMBER_MAX: u64 = (1 << NODE_NUMBER_BITS) - 1;
 
 const JOINED_FLAG: u64 = 1 << 52;
 const NODE_NUMBER_BITS: u32 = 10;
-/// An incarnation has 64 bits, and this many of them fit between the number of the node and 2^52.
+/// How many of the incarnation's 64 bits fit between the node number and bit 52.
 const INCARNATION_BITS: u32 = 42;
 
-/// The Raft id of a folder that joins a formed cluster as this node.
+/// Returns the Raft id of a data directory that joins an existing cluster under this node number.
 pub(crate) fn joined_id(number: u64, incarnation: u64) -> RaftId {
     assert!((1..=NODE_NUMBER_MAX).contains(&number), "node {number} has no room in an id");
     JOINED_FLAG | (incarnation >> (u64::BITS - INCARNATION_BITS)) << NODE_NUMBER_BITS | number
 }
 
-/// Whether a folder took this id when it joined.
+/// Returns whether `id` belongs to a node that joined after the bootstrap.
 pub(crate) fn is_joined_id(id: RaftId) -> bool {
     (JOINED_FLAG..2 * JOINED_FLAG).contains(&id)
 }
 
-/// Whether this is the id that a folder with this incarnation takes when it joins.
+/// Returns whether `id` is the id that a data directory with this incarnation gets when it joins.
 pub(crate) fn matches_incarnation(id: RaftId, incarnation: u64) -> bool {
     is_joined_id(id) && node_number(id) > 0 && id == joined_id(node_number(id), incarnation)
 }
 
-/// The number of the node that has this Raft id.
 pub(crate) fn node_number(id: RaftId) -> u64 {
     if is_joined_id(id) { id & NODE_NUMBER_MAX } else { id }
 }
 
-/// The numbers of nodes, for people.
+/// Formats node numbers as "2, 3".
 pub(crate) fn format_numbers<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
     nodes.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The same in the middle of a sentence: "node 2, node 3".
+/// Formats node numbers as "node 2, node 3".
 pub(crate) fn format_nodes(nodes: &[u64]) -> String {
     nodes.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(", ")
 }

@@ -1,4 +1,4 @@
-//! The types that openraft is configured with, and their translation to the state machine's.
+//! The types that openraft is configured with, and conversions to and from the state machine's types.
 
 use std::collections::BTreeSet;
 use std::{fmt, io};
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use crate::types::Term;
 use crate::types::runtime::Runtime;
 
-/// Names one data folder, and is never used for another: see [`crate::types`].
+/// Identifies one data directory, and is never reused for another. See `types::ids`.
 pub(crate) type RaftId = u64;
-/// Names a leader by its term and its node id, as the stamp of log time does. So an entry tells whether it was stamped
-/// under the leader that wrote it.
+/// Identifies a leader by its term and Raft id, as a log time stamp does. Comparing the two shows whether an entry was
+/// stamped by the leader that wrote it.
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<Term, RaftId>;
 pub(crate) type LogId = openraft::impls::LogId<LeaderId>;
 pub(crate) type Vote = openraft::impls::Vote<LeaderId>;
@@ -25,22 +25,22 @@ pub(crate) type Entry = openraft::impls::Entry<LeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<RaftId, Member>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 
-/// What the membership says of a node.
+/// A node's record in the membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Member {
-    /// Where peers reach it.
+    /// The peer address of the node when it joined.
     pub peer_address: String,
-    /// Where clients reached it when it joined.
+    /// The client address of the node when it joined.
     pub client_address: String,
-    /// The random name of its data folder: a wiped or swapped folder has another one.
+    /// The random number that identifies the node's data directory. A wiped or swapped directory has a different one.
     pub incarnation: u64,
-    /// The highest format level that it supported when it joined: a new cluster begins with the lowest of its members'.
+    /// The highest format level that the node supported when it joined. A new cluster starts at the minimum over its
+    /// members.
     pub level_max: u32,
 }
 
-/// Reads a membership from a log, a snapshot or a peer. One without voters is refused, because openraft takes any set
-/// of nodes for a quorum of it. One whose voters are not all members is refused, because some of them could not be
-/// reached.
+/// Decodes a membership from a log, a snapshot or a peer. Rejects a membership without voters, because openraft would
+/// treat any set of nodes as a quorum. Also rejects voters that are not members, because they would be unreachable.
 pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError> {
     let membership: Membership = codec::decode(bytes)?;
     let configs = membership.get_joint_config();
@@ -69,7 +69,7 @@ impl fmt::Display for BatchBytes {
     }
 }
 
-/// What an entry came to, one outcome per command.
+/// The result of applying an entry: one outcome per command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outcomes(pub(crate) Vec<Outcome>);
 
@@ -124,20 +124,20 @@ pub(crate) fn log_id(id: EntryId) -> LogId {
     LogId { leader_id: leader_id(id.leader), index: id.index }
 }
 
-/// What a node is in Raft.
+/// A node's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Leads the term.
+    /// The leader of the current term.
     Leader,
-    /// Follows a leader, or waits for one.
+    /// A voter that follows a leader or is waiting for one.
     Follower,
-    /// Stands for election.
+    /// A voter that has started an election.
     Candidate,
-    /// Replicates without a vote.
+    /// A member that replicates the log but does not vote.
     Learner,
 }
 
-/// The membership that the tables recorded, as openraft needs it.
+/// Converts the membership recorded in the state to openraft's type.
 pub(crate) fn stored_membership(recorded: Option<(EntryId, &[u8])>) -> io::Result<StoredMembership> {
     let Some((entry, encoded)) = recorded else { return Ok(StoredMembership::default()) };
     let membership = decode_membership(encoded)
@@ -145,8 +145,8 @@ pub(crate) fn stored_membership(recorded: Option<(EntryId, &[u8])>) -> io::Resul
     Ok(StoredMembership::new(Some(log_id(entry)), membership))
 }
 
-/// Whether an entry cannot be in the same log as one that was applied. Leaders follow each other in a log, so an entry
-/// of a later leader lies behind all of an earlier one.
+/// Returns whether `entry` cannot be in the same log as `applied`. Leader ids never decrease within a log, so the
+/// entries of a later leader follow all those of an earlier one.
 pub(crate) fn conflicts_with_applied(entry: EntryId, applied: EntryId) -> bool {
     entry.index < applied.index && entry.leader > applied.leader || entry.index == applied.index && entry != applied
 }
@@ -158,19 +158,19 @@ mod tests {
     use super::*;
 
     fn decode_error(configs: Vec<BTreeSet<RaftId>>) -> String {
-        // Made this way, a membership is not checked, as from a log or a peer.
+        // Encode directly to bypass openraft's validation, as bytes from a log or a peer do.
         let bytes = codec::encode(&UncheckedMembership { configs, nodes: BTreeMap::from([(1, Member::default())]) });
         decode_membership(&bytes).unwrap_err().to_string()
     }
 
-    /// What a membership is encoded as.
+    /// Has the same encoding as a membership.
     #[derive(Serialize)]
     struct UncheckedMembership {
         configs: Vec<BTreeSet<RaftId>>,
         nodes: BTreeMap<RaftId, Member>,
     }
 
-    /// openraft takes every set of nodes for a quorum of no voters: one node alone would commit what it likes.
+    /// With no voters, openraft treats any set of nodes as a quorum, so a single node could commit anything.
     #[test]
     fn membership_without_voters_is_rejected() {
         assert!(decode_error(Vec::new()).contains("without voters"));

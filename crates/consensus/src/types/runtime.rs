@@ -1,4 +1,4 @@
-//! The async runtime of a node, chosen in one place: what openraft runs on, and how tasks are spawned.
+//! The async runtime of a node: openraft's runtime adapter, and the functions that spawn tasks.
 //!
 //! Rejected optimizations, with their throughput relative to this code on two cores:
 //!
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use crate::types::term;
 use crate::types::timing::{RaftInstant, Timing};
 
-/// Spawns a task. The only place of the server that does.
+/// Spawns a task. All server tasks are spawned through this function.
 pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -32,7 +32,7 @@ where
     tokio::spawn(task)
 }
 
-/// Runs blocking file work off the async threads; in a simulation, which has one thread, in line.
+/// Runs blocking file I/O outside the async worker threads. A simulation is single-threaded, so it runs `work` inline.
 pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
 where
     F: FnOnce() -> T + Send + 'static,
@@ -45,12 +45,12 @@ where
     tokio::task::spawn_blocking(work)
 }
 
-/// The runtime that openraft is given: tokio, with the randomness of the process or of its simulation, and with
-/// timeouts that follow the round trip between nodes.
+/// The runtime for openraft: tokio, with the random source of the process or simulation, and with timeouts that adapt
+/// to the round trip between nodes.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
-/// What openraft draws from.
+/// The random number generator for openraft.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftRng(random::PlatformRng);
 
@@ -146,7 +146,6 @@ mod tests {
 
     use super::*;
 
-    /// openraft's own tests of what it asks of a runtime.
     #[test]
     fn runtime_passes_openraft_conformance_suite() {
         let mut runtime = Runtime::new(1);

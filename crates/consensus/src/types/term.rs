@@ -1,10 +1,9 @@
-//! The number of an election, which is greater than that of every election before it, also of those that this node has
-//! lost with its data (RULES.md, M101).
+//! Raft terms that exceed all earlier terms, including those lost in a rollback of the data directory (RULES.md, M101).
 //!
-//! Operators put back older copies of data folders. If such nodes counted on from what they have, two leaders of
-//! different times could write different entries under one id, and a node that has the lost ones could win an election
-//! against those that have gone on. So the upper bits of a term are the present time. The lower ones count elections,
-//! and are all that people see.
+//! Operators may roll a data directory back to an older copy. If such nodes simply incremented their stored term, two
+//! leaders could write different entries under the same log id, and a node with the lost entries could win an election
+//! against nodes that have moved on. The upper bits of a term therefore hold the current time. The lower bits count
+//! elections, and are the only part shown to users.
 
 use std::fmt;
 use std::future::Future;
@@ -14,10 +13,11 @@ use std::time::Duration;
 use openraft::vote::RaftTerm;
 use serde::{Deserialize, Serialize};
 
-/// Bits that count elections. A term of a lower format level has only these.
+/// Number of bits that count elections. At lower format levels, a term uses only these bits.
 const COUNT_BITS: u32 = 20;
 
-/// Tells the present time since 1970, if it is to count. It is told the time of the last election that is known.
+/// Given the time of the last known election, returns the current Unix time, or `None` if the term should not include
+/// the time.
 pub(crate) type TermClock = Arc<dyn Fn(Duration) -> Option<Duration> + Send + Sync>;
 
 tokio::task_local! {
@@ -29,12 +29,11 @@ tokio::task_local! {
 pub(crate) struct Term(pub(crate) u64);
 
 impl Term {
-    /// How many elections there were.
     pub(crate) fn election_count(self) -> u64 {
         self.0 & ((1 << COUNT_BITS) - 1)
     }
 
-    /// The term of the next election, if it is now so late.
+    /// Returns the term for an election at the Unix time `now`.
     fn next_at(self, now: Option<Duration>) -> Self {
         let now = now.and_then(|now| u64::try_from(now.as_millis()).ok());
         let now = now.and_then(|ms| ms.checked_mul(1 << COUNT_BITS)).unwrap_or(0);
@@ -43,7 +42,7 @@ impl Term {
     }
 }
 
-/// For openraft's own tests.
+/// Required by openraft's test suite.
 #[cfg(test)]
 impl From<u64> for Term {
     fn from(term: u64) -> Self {
@@ -68,12 +67,12 @@ impl RaftTerm for Term {
     }
 }
 
-/// Runs openraft, or a task of it, with the clock of its node.
+/// Runs openraft, or one of its tasks, with the node's term clock.
 pub(crate) fn with_clock<F: Future>(clock: TermClock, task: F) -> impl Future<Output = F::Output> {
     TERM_CLOCK.scope(clock, task)
 }
 
-/// The clock of the node whose task this is.
+/// Returns the term clock of the current task.
 pub(crate) fn clock() -> Option<TermClock> {
     TERM_CLOCK.try_with(Arc::clone).ok()
 }

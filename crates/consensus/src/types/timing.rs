@@ -20,7 +20,7 @@ use crate::types::histogram;
 /// Longer round trips do not lengthen timeouts further, so that one overloaded peer cannot delay a failover without
 /// bound.
 pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// TCP, TLS 1.2 and the request itself.
+/// Covers the TCP and TLS 1.2 handshakes and the request itself.
 const ROUND_TRIPS_PER_CALL: u32 = 4;
 /// A pre-vote and a vote take one round trip each.
 const ROUND_TRIPS_PER_ELECTION_MIN: u32 = 2;
@@ -40,7 +40,7 @@ pub(crate) struct Timing(Mutex<TimingState>);
 struct TimingState {
     /// The longest round trip to a peer, at most [`ROUND_TRIP_MAX`].
     round_trip: Duration,
-    /// The first probe of some peer is still in flight, so that peer may be at any distance.
+    /// Whether the first probe of any peer is still in flight, in which case its round trip is unknown.
     is_measuring: bool,
     /// How many times slower than real time openraft's clock runs. At least 1.
     slowdown: f64,
@@ -64,7 +64,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// For a process that does not probe its peers. Its calls allow for the longest round trip.
+    /// Creates the timing for a process that does not probe its peers. Its calls allow for the longest round trip.
     pub(crate) fn unmeasured() -> Self {
         let timing = Self::default();
         timing.0.lock().is_measuring = true;
@@ -81,18 +81,18 @@ impl Timing {
         *state = TimingState { round_trip, is_measuring, slowdown: for_min.max(for_max).max(1.0), anchor };
     }
 
-    /// The longest round trip to a peer, at most [`ROUND_TRIP_MAX`].
+    /// Returns the longest round trip to a peer, at most [`ROUND_TRIP_MAX`].
     pub(crate) fn round_trip(&self) -> Duration {
         self.0.lock().round_trip
     }
 
-    /// The timeout for a call that gets `base` on a fast network. It includes setting up a connection.
+    /// Returns the timeout for a call whose timeout on a fast network is `base`. It includes setting up a connection.
     pub(crate) fn call_timeout(&self, base: Duration) -> Duration {
         let state = self.0.lock();
         call_timeout(base, if state.is_measuring { ROUND_TRIP_MAX } else { state.round_trip })
     }
 
-    /// The real duration of a configured heartbeat interval or election timeout.
+    /// Returns the real duration of a configured heartbeat interval or election timeout.
     pub(crate) fn scaled(&self, configured: Duration) -> Duration {
         let slowdown = self.0.lock().slowdown;
         Duration::try_from_secs_f64(configured.as_secs_f64() * slowdown).unwrap_or(Duration::MAX)
@@ -103,8 +103,8 @@ impl Timing {
         CURRENT.scope(self, task)
     }
 
-    /// The same for a stream of openraft that another task polls. The stream of append requests reads the clock to
-    /// timestamp them, and the HTTP/2 connection polls it.
+    /// Like `scope`, but for an openraft stream that another task polls. For example, the stream of append requests
+    /// reads the clock to timestamp them, but is polled by the HTTP/2 connection.
     pub(crate) fn scope_stream<S: Stream + Unpin>(
         self: Arc<Self>,
         mut inner: S,
@@ -112,13 +112,13 @@ impl Timing {
         stream::poll_fn(move |cx| CURRENT.sync_scope(Arc::clone(&self), || inner.poll_next_unpin(cx)))
     }
 
-    /// None outside of openraft's tasks.
+    /// Calls `read` with the current task's timing. Returns `None` outside of openraft's tasks.
     pub(crate) fn with_current<T>(read: impl FnOnce(&Arc<Self>) -> T) -> Option<T> {
         CURRENT.try_with(read).ok()
     }
 }
 
-/// [`Timing::call_timeout`] for a given round trip.
+/// Like [`Timing::call_timeout`], but for a given round trip.
 pub(crate) const fn call_timeout(base: Duration, round_trip: Duration) -> Duration {
     base.saturating_add(round_trip.saturating_mul(ROUND_TRIPS_PER_CALL))
 }
@@ -127,7 +127,7 @@ pub(crate) const fn call_timeout(base: Duration, round_trip: Duration) -> Durati
 #[derive(Debug, Clone, Copy)]
 pub struct RaftInstant {
     raft: Instant,
-    /// When the clock was read. Arithmetic leaves it unchanged.
+    /// The real time at which the clock was read. Arithmetic leaves it unchanged.
     real: Instant,
 }
 
@@ -137,7 +137,7 @@ impl RaftInstant {
         Self { raft: real, real }
     }
 
-    /// When openraft's clock reaches this instant, at its current rate.
+    /// Returns the real time at which openraft's clock will reach this instant, at its current rate.
     pub(crate) fn deadline(self) -> Instant {
         let deadline = |timing: &Arc<Timing>| {
             let state = timing.0.lock();
@@ -153,7 +153,8 @@ impl openraft::Instant for RaftInstant {
         Timing::with_current(|timing| timing.0.lock().at(histogram::now())).unwrap_or_else(Self::unscaled)
     }
 
-    /// The real time since the clock was read, in any task. openraft itself uses this only in its metrics.
+    /// Returns the real time since the clock was read, and works in any task. openraft itself uses this only in its
+    /// metrics.
     fn elapsed(&self) -> Duration {
         histogram::now().saturating_duration_since(self.real)
     }

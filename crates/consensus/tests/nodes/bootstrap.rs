@@ -1,18 +1,18 @@
-//! Clusters that are founded one after the other, with nothing left of the one before.
+//! Tests of bootstrapping clusters in succession, with no data left from the previous one.
 
 use leasehold_consensus::{Readiness, Tuning};
 use leasehold_state_machine::FencingToken;
 
 use crate::cluster::{Cluster, SKEW_S, TIMEOUT};
 
-/// Stops the only node and starts it without its data, as a container without a volume does.
+/// Restarts the only node without its data, like a container without a volume.
 async fn wipe_and_restart(cluster: &mut Cluster) {
     cluster.stop(1).await;
     std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
     cluster.restart(1).await;
 }
 
-/// Several times in a second, on most machines.
+/// On most machines, this bootstraps several times within one second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn immediate_rebootstrap_does_not_reuse_tokens() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
@@ -46,7 +46,7 @@ async fn bootstrap_waits_while_clock_is_before_build_time() {
     assert!(after.await.expect("it is founded then") > before);
 }
 
-/// Node 1 forms the cluster, and usually leads first.
+/// Node 1 bootstraps the cluster, and is usually the first leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bootstrap_ignores_one_wrong_clock_of_three() {
     for (wrong, skew_s) in [(1, -SKEW_S), (1, SKEW_S), (1, i64::MIN), (3, -SKEW_S)] {

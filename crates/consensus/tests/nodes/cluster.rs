@@ -1,4 +1,4 @@
-//! Nodes of one cluster in this process, over real sockets and files.
+//! An in-process test cluster that uses real sockets and files.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use crate::slow_disk::SlowDisks;
 use crate::slow_link::{self, PauseSignal};
 
-/// By when a call of a test must be answered.
+/// Timeout for any single operation in a test.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct NoopObserver;
@@ -32,7 +32,7 @@ impl ApplyObserver for NoopObserver {
     fn reset(&self, _: &StateMachine) {}
 }
 
-/// Seconds by which a wrong wall clock is off: within the 30 days beyond which a clock is ignored in any case.
+/// Offset of a skewed wall clock, in seconds. It is below the 30 days beyond which a clock is always ignored.
 pub(crate) const SKEW_S: i64 = 25 * 24 * 60 * 60;
 
 struct SkewedClock {
@@ -52,17 +52,17 @@ impl TimeSource for SkewedClock {
     }
 }
 
-/// Nodes 1 to n, some of them running.
+/// A cluster of nodes 1 to n, each of which may be running or stopped.
 pub(crate) struct Cluster {
     pub(crate) temp_dirs: BTreeMap<u64, TempDir>,
     pub(crate) peers: BTreeMap<u64, String>,
     pub(crate) running: BTreeMap<u64, Node>,
-    /// Nodes that support less than this build does.
+    /// Overrides of the highest supported format level, by node.
     pub(crate) level_max: BTreeMap<u64, u32>,
     pub(crate) tuning: Tuning,
-    /// Nodes that are started from now on may be new to the cluster.
+    /// Whether nodes started from now on may join as new members.
     pub(crate) allow_join: bool,
-    /// Nodes that are told to found the cluster anew.
+    /// Restore options, by node.
     pub(crate) restore: BTreeMap<u64, RestoreOptions>,
     skews_s: BTreeMap<u64, Arc<AtomicI64>>,
     disks: SlowDisks,
@@ -74,7 +74,7 @@ impl Cluster {
         Self::start_with_levels(size, tuning, &[]).await
     }
 
-    /// With nodes that support only the level named beside them.
+    /// Starts a cluster in which the listed nodes support only the given format levels.
     pub(crate) async fn start_with_levels(size: u64, tuning: Tuning, level_max: &[(u64, u32)]) -> Self {
         let mut listeners = BTreeMap::new();
         let mut peers = BTreeMap::new();
@@ -86,7 +86,7 @@ impl Cluster {
         Self::bootstrap(listeners, peers, tuning, level_max, SlowDisks::default()).await
     }
 
-    /// With disks that the test can pause.
+    /// Starts a cluster whose disks the test can pause.
     pub(crate) async fn start_with_slow_disks(size: u64, tuning: Tuning, disks: &SlowDisks) -> Self {
         let (mut listeners, mut peers) = (BTreeMap::new(), BTreeMap::new());
         for id in 1..=size {
@@ -97,7 +97,7 @@ impl Cluster {
         Self::bootstrap(listeners, peers, tuning, &[], disks.clone()).await
     }
 
-    /// Nodes that were never started. Each has its port.
+    /// Creates a cluster of stopped nodes with assigned ports and empty data directories.
     pub(crate) async fn unstarted(size: u64) -> Self {
         let mut cluster = Self::start(size, Tuning::default()).await;
         for id in 1..=size {
@@ -107,12 +107,12 @@ impl Cluster {
         cluster
     }
 
-    /// Nodes that are so far from one another: what one sends arrives after `delay`.
+    /// Starts a cluster with a one-way latency of `delay` between nodes.
     pub(crate) async fn start_with_latency(size: u64, tuning: Tuning, delay: Duration) -> Self {
         Self::start_with_slow_links(size, tuning, delay, watch::Sender::default().subscribe()).await
     }
 
-    /// The same, and nothing arrives anywhere while that is `held`.
+    /// Like `start_with_latency`, but nothing is delivered while `paused` is true.
     pub(crate) async fn start_with_slow_links(size: u64, tuning: Tuning, delay: Duration, paused: PauseSignal) -> Self {
         let (mut listeners, mut peers) = (BTreeMap::new(), BTreeMap::new());
         for id in 1..=size {
@@ -157,8 +157,8 @@ impl Cluster {
         self.skews_s.entry(id).or_default().store(skew_s, Ordering::Relaxed);
     }
 
-    /// Waits until every node has a reading of all other clocks. A probe that came before a peer had started is repeated
-    /// only a second later, and with two readings, a clock that is ahead counts.
+    /// Waits until every node has a reading of all other clocks. A probe sent before a peer has started is not repeated
+    /// for a second, and with only two readings the later clock is used.
     pub(crate) async fn wait_for_clock_samples(&self) {
         for node in self.running.values() {
             let probed = async {
@@ -167,7 +167,8 @@ impl Cluster {
                 }
             };
             tokio::time::timeout(TIMEOUT, probed).await.expect("all peers respond to a probe");
-            // The first reading of a clock that is ahead invalidates the others. A backup waits for new ones.
+            // The first reading of a clock that is ahead invalidates the others. Taking a backup waits until they are
+            // refreshed.
             node.backup(deadline_after(TIMEOUT)).await.unwrap();
         }
     }
@@ -178,7 +179,7 @@ impl Cluster {
         let now_s = Clock::system().unix().as_secs();
         let is_now = |unix_s: u64| unix_s.abs_diff(now_s) < SKEW_S.unsigned_abs() / 2;
         assert!(is_now(token.0 >> 20), "{name}: the token is from {}, at {now_s}", token.0 >> 20);
-        // The term of a cluster's first leader has no time in it.
+        // The term of a cluster's first leader contains no timestamp.
         let term_s = (self.running[&via].state().applied().unwrap().leader.term >> 20) / 1_000;
         assert!(term_s == 0 || is_now(term_s), "{name}: the term is from {term_s}, at {now_s}");
         token
@@ -197,7 +198,7 @@ impl Cluster {
         self.temp_dirs[&id].path().join("data")
     }
 
-    /// Starts a node that the cluster does not know.
+    /// Starts a node that is not yet a member.
     pub(crate) async fn add(&mut self, id: u64) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.peers.insert(id, listener.local_addr().unwrap().to_string());
@@ -243,7 +244,7 @@ impl Cluster {
     }
 
     pub(crate) async fn try_restart(&mut self, id: u64) -> Result<(), StartError> {
-        // The port belongs to this node. Nothing else takes it within this test.
+        // The port is reserved for this node within the test, so retry until the old listener has closed.
         let listener = loop {
             match TcpListener::bind(&self.peers[&id]).await {
                 Ok(listener) => break listener,
@@ -254,14 +255,14 @@ impl Cluster {
         self.launch(id, listener).await
     }
 
-    /// Gives a node that does not run another port.
+    /// Assigns a new port to a stopped node.
     pub(crate) async fn assign_new_address(&mut self, id: u64) -> TcpListener {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.peers.insert(id, listener.local_addr().unwrap().to_string());
         listener
     }
 
-    /// Stops all nodes, and starts them at other ports. Returns once they take calls.
+    /// Stops all nodes, restarts them on new ports, and waits until they are ready.
     pub(crate) async fn restart_all_at_new_addresses(&mut self) {
         let ids: Vec<u64> = self.running.keys().copied().collect();
         let mut listeners = Vec::new();
@@ -287,7 +288,7 @@ impl Cluster {
         assert_eq!(node.stopped().await, StopReason::Shutdown);
     }
 
-    /// Why a node stopped by itself. What is left of it is shut down.
+    /// Waits for a node to stop by itself, shuts it down, and returns the stop reason.
     pub(crate) async fn wait_for_stop(&mut self, id: u64) -> StopReason {
         let node = self.running.remove(&id).unwrap();
         let reason = tokio::time::timeout(TIMEOUT, node.stopped()).await;
@@ -326,20 +327,19 @@ impl Cluster {
         self.running[&via].submit(operation, deadline_after(TIMEOUT)).await
     }
 
-    /// Takes a lock through one node. A first leader leads a moment before it has founded the cluster.
+    /// Acquires a lock through the given node. Retries while the first leader has not yet bootstrapped the cluster.
     pub(crate) async fn grant(&mut self, via: u64, name: &str) -> FencingToken {
         loop {
             let operation = self.acquire_operation(name);
             match self.submit(via, operation).await.unwrap() {
                 Outcome::Granted(granted) => return granted.grants[0].token,
-                // Only another request shows that the cluster is founded.
+                // The only way to detect the bootstrap is to send another request.
                 Outcome::Refused(Rejection::NotFounded) => tokio::time::sleep(Duration::from_millis(5)).await,
                 other => panic!("{name} was not granted: {other:?}"),
             }
         }
     }
 
-    /// Returns once a node takes calls.
     pub(crate) async fn wait_until_ready(&self, id: u64) {
         let ready = async {
             while self.running[&id].readiness() != Readiness::Ready {
@@ -350,7 +350,7 @@ impl Cluster {
         tokio::time::timeout(TIMEOUT, ready).await.unwrap_or_else(|_| panic!("{}", describe()));
     }
 
-    /// Returns once a node says why it takes no calls, in these words.
+    /// Waits until the node is not ready for a reason that contains `expected`.
     pub(crate) async fn wait_for_unready_reason(&self, id: u64, expected: &str) {
         let reported = async {
             let has_reason = |readiness| match readiness {
@@ -367,12 +367,12 @@ impl Cluster {
         tokio::time::timeout(TIMEOUT, reported).await.unwrap_or_else(|_| panic!("{}", last()));
     }
 
-    /// Takes a node's data folder away. The node gets an empty one.
+    /// Gives the node an empty data directory, and returns the old one.
     pub(crate) fn replace_data_dir(&mut self, id: u64) -> TempDir {
         self.temp_dirs.insert(id, TempDir::new().unwrap()).unwrap()
     }
 
-    /// All running nodes have applied the same entries and have the same state.
+    /// Waits until all running nodes have reached the highest index that any of them has applied.
     pub(crate) async fn wait_for_catch_up(&self) {
         let highest = self.running.values().map(applied_index).max().unwrap();
         let all = async {
@@ -384,7 +384,7 @@ impl Cluster {
     }
 }
 
-/// Something that needs level 2.
+/// Returns an operation that needs format level 2.
 pub(crate) fn open_session() -> Operation {
     Operation::OpenSession(OpenSession {
         session: LeaseId(1 << 100),

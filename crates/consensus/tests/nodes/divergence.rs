@@ -1,4 +1,4 @@
-//! Nodes whose tables differ: the one that is wrong stops, says so, and does not serve with them again.
+//! Tests of divergence detection: a node with the wrong state stops, reports why, and never serves that state again.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
-/// Makes a stopped node believe that another client holds a lock. Alters a row of its checkpoint, and the hash with it.
+/// Changes the owner of a lock in a stopped node's checkpoint, and updates the state hash to match.
 fn corrupt_checkpoint(checkpoint: &Path) {
     let checkpoint = Checkpoint::open(checkpoint).unwrap();
     let mut rows = checkpoint.load().unwrap().unwrap().rows();
@@ -54,7 +54,7 @@ async fn wait_for_divergence(cluster: &mut Cluster, id: u64) -> String {
 }
 
 async fn assert_restart_fails(cluster: &mut Cluster, id: u64) {
-    // Not even at the second try.
+    // The second attempt must fail too.
     for _ in 0..2 {
         match cluster.try_restart(id).await {
             Err(StartError::Diverged(reason)) => {
@@ -65,7 +65,7 @@ async fn assert_restart_fails(cluster: &mut Cluster, id: u64) {
     }
 }
 
-/// Some rounds of comparing.
+/// Long enough for several comparison rounds.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,7 +82,7 @@ async fn diverged_node_stops_and_cannot_restart() {
     }
     assert_restart_fails(&mut cluster, 3).await;
 
-    // The others go on, and say which node differs.
+    // The other nodes keep serving and still agree with each other.
     let next = cluster.grant(2, "others go on").await;
     cluster.wait_for_catch_up().await;
     for id in [1, 2] {
@@ -98,7 +98,7 @@ async fn diverged_node_stops_and_cannot_restart() {
         let other = node.divergence_stats().members[&(3 - id)];
         assert!(other.agreed_index.is_some() && other.mismatch_index.is_none(), "{other:?}");
     }
-    // What its log comes to can still be looked at.
+    // The diverged node's log can still be dumped.
     debug::dump_log(&cluster.data_dir(3), &mut Vec::new()).unwrap();
 }
 
@@ -108,7 +108,7 @@ async fn diverged_leader_stops() {
     cluster.grant(1, "held").await;
     cluster.wait_for_catch_up().await;
     stop_all_and_corrupt(&mut cluster, 1).await;
-    // The others are in no hurry to lead.
+    // Give the other nodes long election timeouts, so that node 1 becomes the leader.
     let quick = cluster.tuning.clone();
     let (election_min, election_max) = (Duration::from_secs(3), Duration::from_secs(4));
     cluster.tuning = Tuning { election_min, election_max, ..quick.clone() };
@@ -139,8 +139,8 @@ async fn two_diverged_nodes_stop_serving_without_tiebreaker() {
     })
     .await
     .expect("one of them stops");
-    // The second node has mostly heard of the difference, too. If the first one was gone before it asked, it is left
-    // alone. Then the cluster serves no call until a third node decides.
+    // The second node usually detects the divergence too. If the first one stops before being queried, the second keeps
+    // running, but the cluster is unavailable until a third node breaks the tie.
     let second_stopped = tokio::time::timeout(COMPARISON_TIMEOUT, cluster.running[&second].stopped()).await.is_ok();
     drop((one, other));
     let stopped = if second_stopped { vec![first, second] } else { vec![first] };
@@ -156,8 +156,8 @@ async fn two_diverged_nodes_stop_serving_without_tiebreaker() {
     }
 }
 
-/// Takes and releases locks through a node, until told to stop or until that node stops. The folder of the node is free
-/// once all handles on it are dropped.
+/// Acquires and releases locks through a node until `stop` is set or the node stops. The node's data directory stays
+/// locked until all handles to the node are dropped.
 async fn run_workload(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>) {
     for operation in acquire {
         if stop.load(Ordering::Relaxed) {
@@ -165,7 +165,7 @@ async fn run_workload(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>
         }
         let Operation::Acquire(request) = &operation else { panic!("{operation:?}") };
         let name = request.locks[0].name.clone();
-        // Leaders come and go: what fails is tried no more.
+        // Failures are expected during leader changes, and are not retried.
         let granted = match node.submit(operation, deadline_after(TIMEOUT)).await {
             Ok(Outcome::Granted(granted)) => granted,
             Err(SubmitError::Stopping) => return,
@@ -177,7 +177,8 @@ async fn run_workload(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>
     }
 }
 
-/// Every running node has compared itself with a member at `more` further positions.
+/// Waits until every running node has made `more` further comparisons, and asserts that none differed. Returns the
+/// total number of comparisons.
 async fn wait_for_comparisons(cluster: &Cluster, more: u64) -> u64 {
     let mut total = 0;
     for (id, node) in &cluster.running {
@@ -195,7 +196,7 @@ async fn wait_for_comparisons(cluster: &Cluster, more: u64) -> u64 {
     total
 }
 
-/// Takes longer than 5 s: nodes compare their tables every two seconds, and have to do so several times.
+/// Takes longer than 5 s: nodes compare state hashes every two seconds, and the test needs several rounds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarts_and_snapshots_under_load_cause_no_divergence() {
     let tuning = Tuning { snapshot_entries: 200, keep_entries: 50, ..Tuning::default() };
@@ -213,7 +214,7 @@ async fn restarts_and_snapshots_under_load_cause_no_divergence() {
                 loads.entry(id).or_default().push(load);
             }
         }
-        // The leader goes and comes, then another node.
+        // Restart the leader in the first round, and a follower in the second.
         let offline = if turn % 2 == 0 { leader } else { leader % 3 + 1 };
         cluster.stop(offline).await;
         for load in loads.remove(&offline).unwrap() {

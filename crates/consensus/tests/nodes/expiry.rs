@@ -1,4 +1,4 @@
-//! Very many leases that are due at once.
+//! Tests of many leases expiring at the same time.
 
 use futures_util::future::join_all;
 use leasehold_consensus::Tuning;
@@ -7,7 +7,7 @@ use leasehold_state_machine::{EXPIRIES_PER_ENTRY_MAX, LeaseRequest, Operation, O
 
 use crate::cluster::{Cluster, TIMEOUT};
 
-/// Several entries are needed for them, of either sort.
+/// Enough leases that expiring them takes several entries, whether or not those carry commands.
 const LEASES: usize = 4 * EXPIRIES_PER_ENTRY_MAX;
 const TTL_MS: u64 = 1_000;
 
@@ -34,8 +34,8 @@ async fn acquire_many(cluster: &mut Cluster, prefix: &str) -> Vec<String> {
     names
 }
 
-/// Entries with commands end only a few grants each, and the leader writes others only while no commands come. Both
-/// ways all grants end.
+/// An entry with commands expires only a few grants, and the leader writes expiry-only entries only when no commands
+/// arrive. All grants must expire in both cases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mass_expiry_completes_when_busy_and_when_idle() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
@@ -57,7 +57,7 @@ async fn mass_expiry_completes_when_busy_and_when_idle() {
     let names = acquire_many(&mut cluster, "idle").await;
     let idle = async {
         while count_held(&cluster, &names) > 0 {
-            // A read is no command: it writes nothing.
+            // Reads do not write log entries.
             cluster.running[&1].read_barrier(deadline_after(TIMEOUT)).await.unwrap();
         }
     };

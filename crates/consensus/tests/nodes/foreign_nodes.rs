@@ -1,4 +1,4 @@
-//! Nodes that find another cluster where they expect their own.
+//! Tests of nodes whose configured peers belong to a foreign cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use leasehold_consensus::Readiness;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
-/// Starts a node with only itself in its settings, and stops it once it is a cluster of its own.
+/// Starts a node with no peers configured, and stops it once it has bootstrapped its own cluster.
 async fn bootstrap_single_node(cluster: &mut Cluster, id: u64) {
     let all = cluster.peers.clone();
     cluster.peers = BTreeMap::from([(id, all[&id].clone())]);
@@ -17,7 +17,7 @@ async fn bootstrap_single_node(cluster: &mut Cluster, id: u64) {
     cluster.peers = all;
 }
 
-/// Flags are forgotten, and the nodes look like one cluster afterwards.
+/// The operator omits the peer flags on the first start and adds them later, so the nodes appear to be one cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
     let mut cluster = Cluster::unstarted(3).await;
@@ -35,14 +35,14 @@ async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
             "{problem}"
         );
     }
-    // The first one is to stay. It goes on while the nodes that it lists are silent.
+    // Keep node 1. It serves again while its configured peers are unreachable.
     for id in [2, 3] {
         cluster.stop(id).await;
         drop(cluster.replace_data_dir(id));
     }
     cluster.wait_until_ready(1).await;
     let token = cluster.grant(1, "held").await;
-    // Two nodes join one. Both know that the other one is new.
+    // Two nodes join a single-node cluster, and each sees that the other is new.
     cluster.allow_join = true;
     for id in [2, 3] {
         cluster.restart(id).await;

@@ -1,4 +1,4 @@
-//! Whose data folder it is.
+//! Tests of data directory ownership.
 
 use leasehold_consensus::{StartError, Tuning};
 use tokio::net::TcpListener;

@@ -1,10 +1,10 @@
-//! What a node writes while nothing happens.
+//! Tests of what an idle node writes.
 
 use leasehold_consensus::Tuning;
 
 use crate::cluster::{Cluster, TIMEOUT, applied_index};
 
-/// Its only business is the time. An entry for each reading of the clock would wear out disks for nothing.
+/// The leader only needs to advance log time. Writing an entry for every clock reading would wear out disks needlessly.
 #[tokio::test]
 async fn idle_node_with_held_lock_writes_few_entries() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;

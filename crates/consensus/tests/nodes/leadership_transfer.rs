@@ -1,4 +1,5 @@
-//! The leadership goes to the node that is asked for, and callers only wait.
+//! Tests of leadership transfer. The requested node becomes the leader, and client requests are delayed but do not
+//! fail.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +14,7 @@ async fn transfer(cluster: &Cluster, via: u64, to: Option<u64>) -> Result<Leader
     cluster.running[&via].transfer_leader(to, deadline_after(TIMEOUT)).await
 }
 
-/// A command that the old leader had taken, and the new one did not have, would have an unknown fate.
+/// A command that the old leader accepted but did not replicate to the new one would have an unknown outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_loses_no_commands() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;

@@ -1,4 +1,5 @@
-//! Format levels: founded at the lowest, raised when all can follow, and never followed beyond what a node supports.
+//! Tests of format levels. A cluster starts at the lowest level among its members and is raised once all support a
+//! higher one. A node never applies anything above the level that it supports.
 
 use std::time::Duration;
 
@@ -63,14 +64,14 @@ async fn oldest_member_caps_level_until_upgraded() {
         raise_level(&cluster, 3, Some(1)).await,
         Err(RaiseLevelError::Downgrade { requested: 1, level: LEVEL_MAX })
     );
-    // At once on every node, also on one that has not heard of it yet.
+    // The new level is usable immediately through every node, even one that has not applied the change yet.
     for node in 1..=3 {
         let outcome = cluster.submit(node, open_session()).await.unwrap();
         assert!(!matches!(outcome, Outcome::Refused(_)), "through node {node}: {outcome:?}");
     }
 }
 
-/// Raises the level without asking the members, as no node does.
+/// Raises the level without checking that the members support it, which a real node never does.
 async fn force_raise_level(cluster: &Cluster, via: u64) {
     let outcome = cluster.submit(via, Operation::SetLevel(SetLevel { level: 2 })).await.unwrap();
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
@@ -94,7 +95,8 @@ async fn node_stops_before_applying_unsupported_level() {
     let others = cluster.grant(1, "others go on").await;
     assert!(matches!(cluster.submit(2, open_session()).await, Ok(outcome) if !matches!(outcome, Outcome::Refused(_))));
 
-    // Started again as it is, it applies the same entry, at once or as soon as a leader tells it that it is committed.
+    // After a restart without an upgrade, the node fails on the same entry, either at startup or once it learns that
+    // the entry is committed.
     drop(old_node);
     let again = match cluster.try_restart(3).await {
         Err(StartError::UnsupportedLevel(text)) => text,
@@ -120,7 +122,7 @@ async fn node_stops_before_applying_unsupported_level() {
 async fn data_dir_of_higher_level_is_rejected_and_left_intact() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let token = cluster.grant(1, "held").await;
-    // The last checkpoint is at the level of the cluster.
+    // Stopping writes a final checkpoint at the cluster's level.
     cluster.stop(1).await;
     cluster.level_max.insert(1, LEVEL_MIN);
     for _ in 0..2 {
@@ -148,7 +150,7 @@ async fn snapshot_of_higher_level_stops_node_without_changing_state() {
     cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
     force_raise_level(&cluster, 1).await;
-    // Well over one purge batch beyond a snapshot, so that only a snapshot can bring it up.
+    // Write well over one purge batch beyond a snapshot, so that node 3 can only catch up from a snapshot.
     for index in 0..700 {
         cluster.grant(1, &format!("lock-{index:03}")).await;
     }
@@ -177,7 +179,7 @@ async fn snapshot_of_higher_level_stops_node_without_changing_state() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn higher_level_operation_succeeds_only_after_bootstrap() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    // It leads before it has founded the cluster; from then on it serves.
+    // The node becomes the leader shortly before it bootstraps the cluster, and only serves afterwards.
     let served = async {
         loop {
             match cluster.submit(1, open_session()).await.unwrap() {

@@ -1,4 +1,4 @@
-//! Whole nodes in one process, over real sockets and files.
+//! Integration tests that run complete nodes in one process, over real sockets and files.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod bootstrap;

@@ -1,4 +1,4 @@
-//! Nodes that lost their data join again, and what they left behind does not take part.
+//! Tests of membership changes. Nodes that lost their data rejoin, and their old data directories are rejected.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
-/// The Raft ids of all nodes, as one of them tells them.
+/// Returns the number and Raft id of each node, as reported by node `via`.
 async fn member_ids(cluster: &Cluster, via: u64) -> Vec<(u64, u64)> {
     let status = cluster.running[&via].status().await;
     status.nodes.iter().map(|node| (node.id, node.raft_id)).collect()
@@ -31,10 +31,10 @@ async fn wiped_node_rejoins_with_new_raft_id() {
         assert_eq!(nodes.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [1, 2, 3]);
         assert!(ids.insert(nodes[2].1), "{nodes:?}: no folder has the Raft id of another");
     }
-    // Its vote counts: without it there is no majority.
+    // The rejoined node is a voter: without it, there would be no majority.
     cluster.stop(2).await;
     cluster.grant(3, "through the new folder").await;
-    // It is the same member after a restart.
+    // The node keeps its Raft id across a restart.
     cluster.stop(3).await;
     cluster.restart(3).await;
     cluster.wait_until_ready(3).await;
@@ -42,7 +42,7 @@ async fn wiped_node_rejoins_with_new_raft_id() {
     assert!(ids.contains(&member_ids(&cluster, 3).await[2].1));
 }
 
-/// Other nodes may have a leader, and its client could ask them.
+/// Failing fast lets the client try other nodes, which may have a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn joining_node_rejects_requests_immediately() {
     let mut cluster = Cluster::start(3, Tuning { leader_wait_max: 2 * TIMEOUT, ..Tuning::default() }).await;
@@ -51,7 +51,7 @@ async fn joining_node_rejects_requests_immediately() {
     cluster.stop(3).await;
     drop(cluster.replace_data_dir(3));
     cluster.restart(3).await;
-    // Without a majority nobody takes it in.
+    // Without a majority, the node cannot be admitted.
     cluster.wait_for_unready_reason(3, "listed peers belong to cluster").await;
     let operation = cluster.acquire_operation("a");
     let rejected = cluster.submit(3, operation).await.unwrap_err();
@@ -83,7 +83,7 @@ async fn replaced_data_dir_is_rejected() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.grant(1, "founded").await;
     cluster.wait_for_catch_up().await;
-    // At first a folder that founded the cluster, then one that has joined.
+    // The first round replaces the directory of an initial member, and the second replaces one that joined later.
     for round in ["first", "second"] {
         cluster.stop(3).await;
         let old = cluster.replace_data_dir(3);
@@ -119,7 +119,7 @@ async fn duplicate_node_number_does_not_replace_live_member() {
     cluster.peers.insert(3, listener.local_addr().unwrap().to_string());
     cluster.launch(3, listener).await.unwrap();
     cluster.wait_for_unready_reason(3, "two nodes have the ID 3").await;
-    // Nor does it when the first is away for a moment.
+    // A brief outage of the first node does not cause a replacement either.
     first.shutdown().await;
     cluster.wait_for_unready_reason(3, "will replace the old member").await;
     assert_eq!(member_ids(&cluster, 1).await[2], (3, 3));
@@ -146,7 +146,7 @@ async fn outdated_build_cannot_join() {
     cluster.wait_until_ready(3).await;
 }
 
-/// Stops a node and gives it another port. Only the nodes that are started from now on have that in their settings.
+/// Stops a node and assigns it a new port. Only nodes started afterwards have the new port in their configuration.
 async fn move_node(cluster: &mut Cluster, id: u64) -> TcpListener {
     cluster.stop(id).await;
     cluster.assign_new_address(id).await
@@ -173,12 +173,12 @@ async fn peers_discover_new_address_of_moved_node() {
         cluster.wait_until_ready(id).await;
         cluster.grant(id, &format!("through node {id}")).await;
     }
-    // The new addresses count from now on, also for a folder that is emptied.
+    // The new addresses also work for a node that rejoins with an empty data directory.
     cluster.stop(2).await;
     drop(cluster.replace_data_dir(2));
     cluster.restart(2).await;
     cluster.wait_until_ready(2).await;
-    // Node 1 searches for the new member in the background, and first tries the old address in its settings.
+    // Node 1 searches for the new member in the background, starting with the old address in its configuration.
     let is_found = async || {
         let status = cluster.running[&1].status().await;
         status.nodes.iter().map(|node| &node.peer_address).eq(cluster.peers.values())
@@ -191,7 +191,7 @@ async fn remove(cluster: &Cluster, via: u64, node: u64) -> Result<(), RemoveErro
     cluster.running[&via].remove(node, deadline_after(TIMEOUT)).await
 }
 
-/// A node that was removed stops, and says so.
+/// Asserts that the node stops and reports that it was removed.
 async fn assert_stops_as_removed(cluster: &mut Cluster, id: u64) {
     match cluster.wait_for_stop(id).await {
         StopReason::Identity(reason) => assert!(reason.contains("was removed"), "{reason}"),
@@ -210,7 +210,7 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
     cluster.allow_join = true;
     cluster.restart(2).await;
     cluster.wait_for_unready_reason(2, "node 1 lists no other node").await;
-    // Now it has node 2 in its settings.
+    // Restart node 1 with node 2 in its configuration.
     cluster.stop(1).await;
     cluster.restart(1).await;
     cluster.wait_until_ready(2).await;
@@ -221,7 +221,7 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
     }
     let status = cluster.running[&4].status().await;
     assert_eq!((status.nodes.len(), status.failures_tolerated, status.advice), (5, Some(2), None));
-    // The leader hands over before it goes.
+    // The leader transfers leadership before it is removed.
     let leader = cluster.leader().await;
     let other = (1..=5).find(|id| *id != leader).unwrap();
     remove(&cluster, leader, leader).await.unwrap();
@@ -236,7 +236,8 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
     assert!(unknown.contains("has no node 9"), "{unknown}");
 }
 
-/// The first question meets no leader. The next one must not take that for the loss of an answer.
+/// The first attempt finds no leader. The retry must not assume that the first attempt succeeded and its response was
+/// lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_unknown_node_fails_even_after_retry() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;

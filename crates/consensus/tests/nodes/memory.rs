@@ -1,4 +1,4 @@
-//! Nodes tell each other who has no memory for more locks.
+//! Tests of how nodes report to each other that a voter has no memory for more locks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,8 @@ use leasehold_consensus::Tuning;
 
 use crate::cluster::{Cluster, TIMEOUT};
 
-/// Until all running nodes know this one to have no memory, or none. `full` are those that say so of themselves.
+/// Waits until all running nodes report `expected` as the voter that is out of memory. The nodes in `full` report
+/// themselves as out of memory.
 async fn wait_until_all_report(cluster: &Cluster, full: &BTreeSet<u64>, expected: Option<u64>) {
     let all = async {
         loop {
@@ -34,7 +35,7 @@ async fn full_voter_is_reported_until_it_recovers_or_stops() {
         wait_until_all_report(&cluster, &none, None).await;
     }
     wait_until_all_report(&cluster, &BTreeSet::from([follower]), Some(follower)).await;
-    // Nobody knows whether it has memory when it comes back.
+    // A stopped node is no longer reported, because its memory use after a restart is unknown.
     cluster.stop(follower).await;
     wait_until_all_report(&cluster, &none, None).await;
 }

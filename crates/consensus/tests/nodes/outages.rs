@@ -1,4 +1,4 @@
-//! What a lease loses while its cluster cannot serve.
+//! Tests of how much TTL a lease loses while the cluster is unavailable.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, TIMEOUT, applied_index};
 use crate::slow_disk::SlowDisks;
 
 const OUTAGE: Duration = Duration::from_secs(4);
-/// What of an outage the clock of a leader that lives on may count.
+/// The most that a surviving leader's clock may advance during an outage.
 const TTL_LOSS_MAX: Duration = Duration::from_millis(500);
 
 fn remaining_ttl(node: &Node, name: &str) -> Duration {
@@ -19,7 +19,7 @@ fn remaining_ttl(node: &Node, name: &str) -> Duration {
     Duration::from_millis(lock.holders[0].left_ms)
 }
 
-/// Writes an entry under the present leader, and returns that leader.
+/// Commits an entry through the current leader, and returns that leader.
 async fn commit_tick(cluster: &Cluster) -> u64 {
     loop {
         let leader = cluster.leader().await;
@@ -29,8 +29,8 @@ async fn commit_tick(cluster: &Cluster) -> u64 {
     }
 }
 
-/// To the leader, the followers seem to stand still. Real time is read before and after what is compared, so that a
-/// busy machine changes nothing.
+/// The leader gets no responses from its followers. The real-time measurements enclose the compared interval, so that a
+/// busy machine cannot fail the test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let partition = watch::Sender::new(false);
@@ -44,11 +44,11 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let before = remaining_ttl(&node, "held");
 
     partition.send_replace(true);
-    // Answers may be past the links already: when the last one came is seen by what is applied.
+    // Some responses may already have passed the links. Watch the applied index to find when the last one arrived.
     let mut last = applied_index(&node);
     let partitioned_at = clock.monotonic();
     let mut silent_since = partitioned_at;
-    // The outage has to last: what is tested is how much of it counts.
+    // The outage must take real time, because the test measures how much of it counts against the lease.
     while clock.monotonic() < partitioned_at + OUTAGE {
         tokio::time::sleep(Duration::from_millis(5)).await;
         let now = applied_index(&node);
@@ -66,10 +66,10 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     assert!(lost <= served + TTL_LOSS_MAX, "{lost:?} of the lease went by in {served:?} of service");
 }
 
-/// Longer than a leader leads without word from its followers.
+/// Longer than a leader keeps its leadership without responses from its followers.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The network is fine, so another leader could do nothing better.
+/// The network is healthy, so electing another leader would not help.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
     let tuning = Tuning {

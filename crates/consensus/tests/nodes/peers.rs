@@ -1,4 +1,4 @@
-//! Which peers may speak to a node.
+//! Tests of which peer messages a node accepts.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tonic::{Code, Request, Status, Streaming};
 
 use crate::cluster::{Cluster, applied_index};
 
-/// A stranger that dials a node's peer port.
+/// A client of a node's peer port that poses as a peer.
 struct FakePeer {
     client: PeerClient<Channel>,
     node: IdentifyResponse,
@@ -27,7 +27,7 @@ impl FakePeer {
         Self { client, node }
     }
 
-    /// A call that says that it comes from node 1 with one data folder and is meant for node 1 with another.
+    /// Sends a read index request from node 1 with the incarnation `from` to node 1 with the incarnation `to`.
     async fn read_index_as(&mut self, from: u64, to: u64, cluster: &str) -> Result<(), Status> {
         let mut request = Request::new(ReadIndexRequest {});
         let metadata = request.metadata_mut();
@@ -37,14 +37,14 @@ impl FakePeer {
         self.client.read_index(request).await.map(drop)
     }
 
-    /// Sends one heartbeat again and again in the name of `from`, until the node stops.
+    /// Sends the same heartbeat repeatedly as `from`, until the node stops.
     async fn repeat_heartbeat(mut self, from: IdentifyResponse, heartbeat: AppendRequest) {
         let heartbeats = stream::repeat(heartbeat).throttle(Duration::from_micros(500));
         let mut responses = self.append(&from, heartbeats).await.unwrap();
         while let Ok(Some(_)) = responses.message().await {}
     }
 
-    /// Opens a stream of heartbeats in the name of `from`.
+    /// Opens a heartbeat stream as `from`.
     async fn append(
         &mut self,
         from: &IdentifyResponse,
@@ -66,7 +66,7 @@ fn assert_rejected(result: Result<(), Status>, reason: &str) {
     assert!(status.code() == Code::FailedPrecondition && status.message().contains(reason), "{status}");
 }
 
-/// A vote, or entries, that were meant for a folder that is gone must not be given to the one that took its place.
+/// Votes and entries addressed to a lost data directory must not be delivered to its replacement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_to_wrong_incarnation_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
@@ -77,7 +77,7 @@ async fn message_to_wrong_incarnation_is_rejected() {
     assert_rejected(peer.read_index_as(own, own ^ 1, &id).await, "wiped or swapped");
 }
 
-/// A folder that is not the one in the membership has forgotten what its member promised.
+/// A data directory other than the one in the membership lacks that member's vote and acknowledged entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
@@ -88,7 +88,7 @@ async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
     assert_rejected(peer.read_index_as(own, own, "0123456789abcdef").await, "belongs to cluster");
 }
 
-/// After a data directory was reverted, a former leader can announce a commit that the new leader's log lacks.
+/// After a data directory has been rolled back, a former leader can announce a commit that the new leader's log lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_leader_ignores_commit_index_of_former_leader() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -116,7 +116,7 @@ async fn new_leader_ignores_commit_index_of_former_leader() {
     assert!(cluster.running.values().all(|node| applied_index(node) < 1_000));
 }
 
-/// The test plays node 2 on a reverted data directory. The real node 2 is that node after the repair.
+/// The test poses as node 2 with a rolled-back data directory. The real node 2 represents that node after the repair.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_can_lead_after_log_conflict_is_repaired() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -127,7 +127,7 @@ async fn node_can_lead_after_log_conflict_is_repaired() {
         cluster.stop(2).await;
         let leader = Some(LeaderId { term: u64::MAX / 2, node: 2 });
         let vote = Some(Vote { leader, committed: true });
-        // After the conflict, even a heartbeat that names no entry is rejected in that term.
+        // After the conflict, even a heartbeat without a previous log id is rejected in that term.
         for prev in [Some(LogId { leader, index: 1 }), None] {
             let message = stream::iter([AppendRequest { vote, prev, ..Default::default() }]);
             if let Ok(mut responses) = FakePeer::dial(&cluster, 3).await.append(&reverted, message).await {

@@ -1,4 +1,4 @@
-//! What a read through any node sees.
+//! Tests of linearizable reads through any node.
 
 use std::sync::mpsc;
 
@@ -9,18 +9,18 @@ use tokio::task::block_in_place;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
-/// Takes many times as long as a read that waits for nothing but its leader.
+/// These grants take much longer than a read that only waits for the leader.
 const CONCURRENT_GRANTS: usize = 20;
 
-/// The round that confirms a read index also tells the followers of the commit. So a follower has mostly applied it by
-/// the time the answer comes. This follower is held up: a reader keeps its state for long.
+/// The round that confirms a read index also carries the commit index, so a follower has usually applied it when the
+/// response arrives. This test stalls the follower's applier by holding a read lock on its state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_read_waits_until_acknowledged_writes_are_applied() {
     let mut cluster = Cluster::start(3, Tuning { leader_wait_max: TIMEOUT, ..Tuning::default() }).await;
     let leader = cluster.leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
     cluster.stop(follower).await;
-    // The node has threads of its own. While one of them waits for the state, all others go on.
+    // Give the follower its own runtime, so that its blocked applier does not stall the other nodes.
     let follower_runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
     block_in_place(|| follower_runtime.block_on(cluster.restart(follower)));
     cluster.grant(follower, "before").await;
@@ -33,7 +33,7 @@ async fn follower_read_waits_until_acknowledged_writes_are_applied() {
         move || {
             let _state = node.state();
             locked_tx.send(()).unwrap();
-            // Ends with the sender.
+            // Returns when the sender is dropped.
             let _ = released.recv();
         }
     });

@@ -1,4 +1,4 @@
-//! Snapshots, restarts, calls without a quorum.
+//! Tests of snapshots, restarts, and requests without a quorum.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +20,7 @@ async fn follower_catches_up_from_snapshot_after_log_purge() {
     let early = cluster.grant(via, "early").await;
     cluster.stop(offline).await;
     let mut tokens = Vec::new();
-    // Well over one purge batch beyond a snapshot, so that the entries it missed are gone.
+    // Write well over one purge batch beyond a snapshot, so that the entries that the follower missed are purged.
     for index in 0..700 {
         let name = format!("lock-{index:03}");
         tokens.push((name.clone(), cluster.grant(leader, &name).await));
@@ -31,7 +31,7 @@ async fn follower_catches_up_from_snapshot_after_log_purge() {
     let node = &cluster.running[&offline];
     assert!(is_held_with_token(node, "early", early) && is_held_with_token(node, "late", late));
     assert!(tokens.iter().all(|(name, token)| is_held_with_token(node, name, *token)));
-    // The entries that it missed never came to its log: a snapshot brought it up.
+    // The missed entries are not in the follower's log, which shows that it caught up from a snapshot.
     cluster.stop(offline).await;
     let mut dump = Vec::new();
     debug::dump_log(&cluster.data_dir(offline), &mut dump).unwrap();
@@ -40,14 +40,14 @@ async fn follower_catches_up_from_snapshot_after_log_purge() {
     let (snapshot, first) = (lines.next().unwrap(), lines.next().unwrap());
     assert!(snapshot["kind"] == "snapshot" && snapshot["hash"].is_string(), "{snapshot}");
     assert!(first["index"].as_u64().unwrap() > 100, "its log begins at {}", first["index"]);
-    // And it stands on its own feet: restarted, it still has all of it.
+    // The follower still has all the locks after a restart.
     cluster.restart(offline).await;
     cluster.grant(offline, "last").await;
     assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&offline], name, *token)));
 }
 
-/// Otherwise the leader would send the damaged one again and again. The follower would have to wait for the next
-/// snapshot: on a quiet cluster for ever.
+/// Otherwise the leader would keep resending the corrupt snapshot. The follower would have to wait for the next one,
+/// which an idle cluster never writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_rewrites_corrupt_snapshot() {
     let tuning = Tuning { snapshot_entries: 300, keep_entries: 10, ..Tuning::default() };
@@ -55,7 +55,7 @@ async fn leader_rewrites_corrupt_snapshot() {
     let leader = cluster.leader().await;
     let offline = if leader == 1 { 2 } else { 1 };
     cluster.stop(offline).await;
-    // The last snapshot is of entry 600 or so, and the log before it is gone.
+    // The last snapshot is at about entry 600, and the log before it is purged.
     for index in 0..700 {
         cluster.grant(leader, &format!("lock-{index:03}")).await;
     }
@@ -72,8 +72,8 @@ async fn leader_rewrites_corrupt_snapshot() {
     assert!(rewritten.header.last_entry > newest.header.last_entry, "{rewritten:?}");
 }
 
-/// The leader must not send again and again only what follows the entries that the follower had acknowledged. Otherwise
-/// the two alone commit nothing.
+/// The leader must resend entries that the follower had already acknowledged. Otherwise these two nodes could not
+/// commit anything without the third.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_resends_lost_entries_to_rolled_back_follower() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -155,7 +155,8 @@ async fn unreadable_checkpoint_is_rebuilt() {
     assert!(is_held_with_token(&cluster.running[&1], "held", token));
 }
 
-/// Stops a node, and takes what it wrote last from its log, but not from its tables. Returns the locks in that.
+/// Stops a node and removes the last entries from its log, but not from its checkpoint. Returns the locks granted in
+/// those entries.
 async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingToken)> {
     for index in 0..40 {
         cluster.grant(id, &format!("lock-{index}")).await;
@@ -180,8 +181,8 @@ async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingTo
     tokens
 }
 
-/// A follower applies what other nodes have on disk before it has that on its own disk. After a crash its tables are
-/// then ahead of its log.
+/// A follower applies entries that are durable on other nodes before they are on its own disk, so its state can be
+/// ahead of its log after a crash.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_with_state_ahead_of_log_receives_missing_entries() {
     let mut cluster = Cluster::start(3, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
@@ -196,14 +197,14 @@ async fn follower_with_state_ahead_of_log_receives_missing_entries() {
         is_held_with_token(node, "next", next)
             && tokens.iter().all(|(name, token)| is_held_with_token(node, name, *token))
     );
-    // It has all of it in its log now: with another one it is a majority.
+    // The follower's log is complete again, so it can form a majority with one other node.
     cluster.stop(leader).await;
     cluster.grant(follower, "last").await;
     cluster.wait_for_catch_up().await;
     assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&follower], name, *token)));
 }
 
-/// Nobody sends it again to a node that is alone, after an older copy of its log was put back.
+/// In a single-node cluster, no peer can resend the entries after the log has been rolled back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_with_state_ahead_of_log_starts_and_writes_snapshot() {
     let mut cluster = Cluster::start(1, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
@@ -213,7 +214,7 @@ async fn single_node_with_state_ahead_of_log_starts_and_writes_snapshot() {
     cluster.restart(1).await;
     cluster.grant(1, "next").await;
     assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&1], name, *token)));
-    // The log begins after them; they must not be in the checkpoint alone.
+    // The log now starts after these entries, so they must be in a snapshot and not only in the checkpoint.
     cluster.stop(1).await;
     std::fs::remove_dir_all(data.join("checkpoint")).unwrap();
     cluster.restart(1).await;
@@ -233,22 +234,22 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// A node that heard of one entry, and then of nothing, knows a leader for two election time-outs. This is longer.
+/// Longer than two election timeouts, which is how long a node reports a leader after its last message from it.
 const STABLE_PERIOD: Duration = Duration::from_millis(1_500);
 
-/// The first heartbeat must not wait until its stream is open. To open it takes as long as a heartbeat may take over
-/// this link, so none would ever arrive in time.
+/// The first heartbeat must not wait for its stream to open. On this link, opening the stream takes the whole heartbeat
+/// timeout, so no heartbeat would ever arrive in time.
 ///
-/// Takes longer than 5 s: several election time-outs have to pass without an election.
+/// Takes longer than 5 s: several election timeouts must pass without an election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_high_latency_cluster_keeps_its_leader() {
-    // Election time-outs are two to four heartbeats.
+    // The election timeout is two to four heartbeat intervals.
     let tuning = Tuning::default();
     let cluster = Cluster::start_with_latency(3, tuning.clone(), tuning.heartbeat * 3 / 10).await;
     let stable = async {
         loop {
             let before = cluster.running[&1].status().await;
-            // What is tested is that no election begins in this time.
+            // The sleep is the test: no election may start during it.
             tokio::time::sleep(2 * STABLE_PERIOD).await;
             let after = cluster.running[&1].status().await;
             if before.leader.is_some() && (before.leader, before.term) == (after.leader, after.term) {
@@ -264,7 +265,7 @@ async fn restarted_node_receives_heartbeats_in_idle_cluster() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.leader().await;
     cluster.stop(3).await;
-    // A peer that connects finds the node there, and then gone.
+    // Accept connections at the node's address and close them immediately.
     let dialed = async {
         let listener = TcpListener::bind(&cluster.peers[&3]).await.unwrap();
         for _ in 0..20 {

@@ -1,4 +1,4 @@
-//! Clusters that take the place of a lost one.
+//! Tests of restoring a lost cluster.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn restore_options(backup: &Backup, grace_period: Option<Duration>) -> RestoreOp
 
 async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
     let deadline = deadline_after(TIMEOUT);
-    // A first leader answers reads a moment before it has founded the cluster.
+    // The first leader serves reads shortly before it has bootstrapped the cluster.
     let bootstrapped = async {
         loop {
             if let Some(saved) = cluster.running[&via].backup(deadline).await.unwrap() {
@@ -31,7 +31,8 @@ async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
     saved
 }
 
-/// Also the first of them, which would found the cluster if all were new, and one that has the same file.
+/// The joining nodes include node 1, which would bootstrap the cluster if all nodes were new, and a node that is given
+/// the same backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_restores_and_others_join() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -63,7 +64,7 @@ async fn one_node_restores_and_others_join() {
         assert!(state.now().0 > 300, "it was quiet until then");
     }
     assert!(cluster.grant(1, "a").await > before);
-    // A service starts its node with the same command line again.
+    // A service manager restarts the node with the same command line.
     cluster.stop(2).await;
     cluster.restart(2).await;
     cluster.wait_until_ready(2).await;
@@ -88,7 +89,7 @@ async fn grants_are_rejected_during_grace_period() {
     }
 }
 
-/// Somebody has forgotten `--grace-period`, or has stopped all programs since.
+/// The operator forgot `--grace-period`, or has stopped all lock holders since the restore.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_with_shorter_grace_period_resumes_grants() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -151,7 +152,7 @@ async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
     }
 }
 
-/// Its nodes have moved since they joined, and the backup is from the folder of one that no longer runs.
+/// The nodes have moved since they joined, and the backup is taken from the data directory of a stopped node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_cluster_is_fenced_at_its_latest_addresses() {
     let mut old = Cluster::start(3, Tuning::default()).await;
@@ -190,7 +191,8 @@ fn contains_text(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|part| part == text.as_bytes())
 }
 
-/// Nobody knows where it is, and it has a leader. But it lists an address of the cluster that took its place.
+/// The old cluster has a leader and runs at addresses unknown to the new one, but its configuration lists an address of
+/// the new cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_cluster_stops_on_contact_with_successor() {
     let mut old = Cluster::start(3, Tuning::default()).await;
@@ -219,7 +221,7 @@ async fn replaced_cluster_stops_on_contact_with_successor() {
     }
 }
 
-/// The folder of the lost cluster itself, and one of a cluster that has nothing to do with it.
+/// Covers the data directory of the lost cluster itself, and that of an unrelated cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_into_used_data_dir_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;

@@ -1,4 +1,4 @@
-//! Nodes on older copies of their data folders: nobody knows which tokens were given out since.
+//! Tests of nodes whose data directories are rolled back, and which have no record of the tokens issued since.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use leasehold_state_machine::{FencingToken, LEVEL_MAX, LEVEL_RAISE_COUNTERS};
 use crate::cluster::{Cluster, SKEW_S};
 use crate::recovery::copy_dir;
 
-/// Keeps a copy of the folder of a node that does not run.
+/// Saves a copy of a stopped node's data directory.
 fn save_data_dir(cluster: &Cluster, id: u64) {
     copy_dir(&cluster.data_dir(id), &cluster.temp_dirs[&id].path().join("older"));
 }
@@ -18,10 +18,10 @@ fn roll_back_data_dir(cluster: &Cluster, id: u64) {
     std::fs::rename(cluster.temp_dirs[&id].path().join("older"), cluster.data_dir(id)).unwrap();
 }
 
-/// The last token before the folder is put back, and the first one after that.
+/// Returns the last token before a rollback and the first token after it.
 async fn tokens_around_rollback(level: u32) -> (FencingToken, FencingToken) {
     let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, level)]).await;
-    // No lock is held. So the leader writes no entry for the sake of time, and the grant is in its first one.
+    // No lock is held, so the leader writes no entries to advance log time, and the grant is in its first entry.
     cluster.wait_until_ready(1).await;
     cluster.stop(1).await;
     save_data_dir(&cluster, 1);
@@ -39,14 +39,14 @@ async fn token_is_not_reused_after_rollback() {
     assert!(next > last, "{next} after {last}");
 }
 
-/// Nodes of an older build could not follow.
+/// Nodes running an older build could not apply such an entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_does_not_advance_counters_below_required_level() {
     let (last, next) = tokens_around_rollback(LEVEL_RAISE_COUNTERS - 1).await;
     assert_eq!(next, last);
 }
 
-/// The node that knew of the first grant was off meanwhile. Nobody can prevent the second one.
+/// The only node that still has the first grant is offline, so the second grant cannot be prevented.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -60,7 +60,7 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     cluster.stop(3).await;
     cluster.stop(2).await;
     roll_back_data_dir(&cluster, 3);
-    // A reverted virtual machine may have the time of its snapshot. Of two clocks, the later one must count.
+    // A rolled-back VM may resume with the time of its snapshot. Of two clocks, the later one must be used.
     cluster.skew_clock(3, -SKEW_S);
     for id in [3, 1] {
         cluster.restart(id).await;
@@ -76,7 +76,8 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     cluster.wait_for_catch_up().await;
 }
 
-/// Where terms do not follow the time, the lost entries can have the greatest term, and their node can be elected.
+/// At format levels where terms contain no timestamp, the lost entries can have the highest term, so their node can be
+/// elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_whose_log_conflicts_with_all_peers_stops() {
     let levels = [1, 2, 3].map(|id| (id, LEVEL_RAISE_COUNTERS - 1));
@@ -151,7 +152,7 @@ async fn leader_waits_for_distant_peer_clocks_after_clock_jump() {
     cluster.grant_at_real_time(leader, "after").await;
 }
 
-/// In the failover, the last reading of the stopped leader is the third one.
+/// During the failover, the last reading of the stopped leader serves as the third clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_and_restart_ignore_one_clock_that_is_ahead() {
     let mut cluster = Cluster::unstarted(3).await;

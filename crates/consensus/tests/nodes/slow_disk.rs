@@ -1,4 +1,4 @@
-//! Disks that pause: nothing that is written reaches them meanwhile.
+//! Disks that a test can pause. Log syncs do not complete while a disk is paused.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,12 +11,12 @@ use leasehold_consensus::storage::{
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 use tokio::sync::watch;
 
-/// The disks of a cluster, and the nodes whose disk pauses now.
+/// The disks of a cluster, with the set of nodes whose disks are paused.
 #[derive(Clone, Default)]
 pub(crate) struct SlowDisks(watch::Sender<BTreeSet<u64>>);
 
 impl SlowDisks {
-    /// Pauses the disks of these nodes, and lets all others go on.
+    /// Pauses the disks of these nodes, and resumes all others.
     pub(crate) fn pause(&self, nodes: impl IntoIterator<Item = u64>) {
         self.0.send_replace(nodes.into_iter().collect());
     }
@@ -98,9 +98,9 @@ impl Wal for SlowLog {
         }
         let (node, mut paused, log) = (self.node, self.paused.clone(), Arc::clone(&self.log));
         tokio::spawn(async move {
-            // The disk goes on at the end of the test, too.
+            // The disk also resumes when the test ends and drops the sender.
             drop(paused.wait_for(|paused| !paused.contains(&node)).await);
-            // An error reaches those who wait, because `done` is dropped.
+            // On error, `done` is dropped, which fails its waiters.
             log.lock().unwrap_or_else(PoisonError::into_inner).sync(done)
         });
         Ok(())

@@ -1,4 +1,4 @@
-//! A way to a node on which everything takes longer, or stops.
+//! A TCP proxy that delays or pauses the traffic to a node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// Whether nothing arrives for now. What is on the way arrives later.
+/// True while the link is paused. Data in flight is delivered when it resumes.
 pub(crate) type PauseSignal = watch::Receiver<bool>;
 
-/// Returns an address from which connections lead to `target`, until the end of the test. Each byte takes `delay`
-/// longer in both directions. While the link is `held`, nothing passes.
+/// Starts a proxy to `target` that runs until the test ends, and returns its address. It adds `delay` in each
+/// direction, and forwards nothing while `paused` is true.
 pub(crate) async fn spawn_proxy(target: SocketAddr, delay: Duration, paused: PauseSignal) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -42,7 +42,7 @@ fn spawn_relay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration,
     tokio::spawn(async move {
         while let Some((due, bytes)) = in_flight.recv().await {
             sleep_until(due).await;
-            // Once the sender of `held` is gone, the link goes on.
+            // The link also resumes when the sender of `paused` is dropped.
             drop(paused.wait_for(|paused| !paused).await);
             if to.write_all(&bytes).await.is_err() {
                 return;

@@ -1,4 +1,4 @@
-//! What a call puts into the log.
+//! Tests of submitting commands, and of the log entries that result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, TIMEOUT};
 
-/// The commands of a stopped node's log whose operation is named so.
+/// Returns the commands with the given operation from the log of node 1, which must be stopped.
 fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
     let mut dump = Vec::new();
     debug::dump_log(&cluster.data_dir(1), &mut dump).unwrap();
@@ -22,7 +22,7 @@ fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
     commands.filter(|command| command["operation"].get(operation).is_some()).collect()
 }
 
-/// A cancel is repeated until the present leader answers it. A late one is needed most.
+/// A cancel is retried until the current leader responds, and it matters most when it is late.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancel_is_logged_without_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
@@ -35,7 +35,7 @@ async fn cancel_is_logged_without_deadline() {
     assert!(cancels.len() == 1 && cancels[0]["not_after"].is_null(), "{cancels:?}");
 }
 
-/// Nothing may take effect later than what is remembered of it lasts.
+/// A command must not take effect after its deduplication record has expired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_is_logged_with_client_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
@@ -53,7 +53,7 @@ async fn acquire_is_logged_with_client_deadline() {
     );
 }
 
-/// Waits for all that are under way, and gives their answers by name.
+/// Waits for all pending submissions, and returns their results by name.
 async fn collect_results(
     submissions: &mut Submissions<String>,
 ) -> BTreeMap<String, Result<SubmitOutcome, SubmitError>> {
@@ -70,7 +70,7 @@ async fn collect_results(
     results
 }
 
-/// All of them go through a follower, and half of them lose their leader before they are answered.
+/// All commands are submitted through a follower, and the leader stops while half of them are in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batched_submissions_complete_across_leader_change() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -85,7 +85,7 @@ async fn batched_submissions_complete_across_leader_change() {
             let name = format!("{round}-{lock}");
             let mut operation = cluster.acquire_operation(&name);
             if let Operation::Acquire(acquire) = &mut operation {
-                // Those before it are under way too.
+                // Earlier requests are still in flight.
                 acquire.lowest_unanswered = 1;
             }
             submissions.submit(name, None, operation, deadline_after(TIMEOUT));
@@ -119,8 +119,9 @@ async fn batched_submission_times_out_without_quorum() {
     assert!(matches!(result, Err(SubmitError::OutcomeUnknown | SubmitError::NoLeader { .. })), "{result:?}");
 }
 
-/// It goes on hearing from that leader.
-/// Takes longer than 5 s: a leader has to find that it is alone.
+/// The follower keeps receiving heartbeats from that leader.
+///
+/// Takes longer than 5 s: the leader must detect that it has lost its quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_reports_no_leader_when_leader_loses_quorum() {
     let mut cluster = Cluster::start(5, Tuning::default()).await;
@@ -133,7 +134,7 @@ async fn follower_reports_no_leader_when_leader_loses_quorum() {
     }
     let mut leader_watch = cluster.running[&follower].leader();
     tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_none)).await.expect("it is told").unwrap();
-    // A heartbeat that was late on a busy machine also looks so, and then the leader is known once more.
+    // Retry: on a busy machine, a late heartbeat can also clear the leader temporarily.
     let no_leader_reported = async {
         loop {
             let operation = cluster.acquire_operation("second");

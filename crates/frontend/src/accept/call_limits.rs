@@ -1,7 +1,7 @@
-//! How many calls may be open on one gRPC connection.
+//! Limits on the number of open calls per gRPC connection.
 //!
-//! HTTP/2 bounds the open calls of a connection, and its client holds the next one back. So calls that last have lower
-//! bounds of their own. The renewal of a lock then never stands behind calls that wait for that lock.
+//! HTTP/2 caps the concurrent calls of a connection, and the client queues any further ones. Long-lived calls have
+//! lower limits of their own, so that a lock's renewal is never stuck behind calls that are waiting for that lock.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use super::gate::OpenCallCounter;
 use super::slots::ConnectionSlot;
 use crate::error::CallError;
 
-/// Queued acquires and watches on one connection, outside `Connect` streams.
+/// Maximum number of queued acquires and watches per connection, excluding those on `Connect` streams.
 const WAITS_MAX: usize = 1_024;
-/// `Connect` streams on one connection. Each carries thousands of waits and watches.
+/// Maximum number of `Connect` streams per connection. Each stream can carry thousands of waits and watches.
 const STREAMS_MAX: usize = 1_024;
-/// Calls for the status of the cluster that wait for a node to move. Each client has one.
+/// Maximum number of status calls per connection that wait for a node's address to change. Each client has one open.
 const STATUS_WAITS_MAX: usize = STREAMS_MAX;
-/// Short calls that fit beside as many waits and streams as there may be.
+/// Capacity that remains for short calls when all the limits on long-lived calls are reached.
 const SHORT_CALLS_MIN: usize = 1_024;
-/// Open calls of all sorts.
+/// Maximum number of open calls of all kinds per connection.
 pub(crate) const CALLS_MAX: u32 = (WAITS_MAX + STREAMS_MAX + STATUS_WAITS_MAX + SHORT_CALLS_MIN) as u32;
-/// A request of a gRPC client may have so many bytes. Answers may be longer.
+/// Maximum size of a gRPC request. Responses may be larger.
 pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// The connection that a request came on. Cheap to clone.
+/// The connection on which a request arrived. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionInfo {
     address: Option<SocketAddr>,
@@ -44,7 +44,7 @@ struct CallSemaphores {
     status_waits: Arc<Semaphore>,
 }
 
-/// What a call that lasts holds until it ends. None: the request did not come over a connection.
+/// A permit that a long-lived call holds until it ends. `None` if the request did not arrive over a connection.
 pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
 impl ConnectionInfo {
@@ -59,36 +59,35 @@ impl ConnectionInfo {
     }
 }
 
-/// Where a request came from.
 pub(crate) fn remote_address<T>(request: &Request<T>) -> Option<SocketAddr> {
     request.extensions().get::<ConnectionInfo>()?.address
 }
 
-/// The slot of the connection that a request came on.
 pub(crate) fn connection_slot<T>(request: &Request<T>) -> Option<Arc<ConnectionSlot>> {
     Some(Arc::clone(&request.extensions().get::<ConnectionInfo>()?.slot))
 }
 
-/// Whether the client of a request has proved that it has the secret of the cluster.
+/// Returns whether the client has proven that it has the cluster secret.
 pub(crate) fn has_proven_secret<T>(request: &Request<T>) -> bool {
     request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.encrypted.has_cluster_secret())
 }
 
-/// Lets a call wait or watch.
+/// Acquires a permit for a queued acquire or a watch.
 pub(crate) fn acquire_wait_permit<T>(request: &Request<T>) -> Result<CallPermit, CallError> {
     let limit_error =
         CallError::ConnectionFull { limit: "connection_waits_max", resource: "waits and watches", max: WAITS_MAX };
     acquire_permit(request, |permits| &permits.waits, limit_error)
 }
 
-/// Lets a stream of operations be opened.
+/// Acquires a permit for a `Connect` stream.
 pub(crate) fn acquire_stream_permit<T>(request: &Request<T>) -> Result<CallPermit, CallError> {
     let limit_error =
         CallError::ConnectionFull { limit: "connection_streams_max", resource: "streams", max: STREAMS_MAX };
     acquire_permit(request, |permits| &permits.streams, limit_error)
 }
 
-/// Lets a call for the status of the cluster wait, if there is room. Otherwise it is answered at once.
+/// Acquires a permit for a waiting status call. Returns `None` if the limit is reached, in which case the call must
+/// respond immediately.
 pub(crate) fn try_acquire_status_wait_permit<T>(request: &Request<T>) -> Option<CallPermit> {
     let Some(connection) = request.extensions().get::<ConnectionInfo>() else { return Some(None) };
     Arc::clone(&connection.permits.status_waits).try_acquire_owned().ok().map(Some)

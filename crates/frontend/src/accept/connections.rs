@@ -1,4 +1,4 @@
-//! Accepts connections of clients within a bound, and closes those from which nothing comes for too long.
+//! Accepts client connections up to a limit, and closes idle ones.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,17 +28,16 @@ use super::streaming::StreamingFlag;
 use crate::calls::CallHandler;
 use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 
-/// Pause after a failed accept, for example for want of file descriptors.
+/// Delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Rejected connections that are shut down in good order at the same time. Further ones break.
+/// Maximum number of rejected connections that are closed gracefully at the same time. Any others are closed abruptly.
 const GRACEFUL_CLOSES_MAX: usize = 64;
-/// How long such a shutdown may take.
 const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The rest of a rejected request is discarded in pieces of this size.
+/// Size of the buffer used to drain the rest of a rejected request.
 const DISCARD_BUFFER_BYTES: usize = 8 * 1024;
 
-/// Accepts the connections of one port.
+/// Accepts connections on one listener.
 pub(crate) struct Acceptor {
     listener: Listener,
     slots: Arc<ConnectionSlots>,
@@ -49,36 +48,36 @@ pub(crate) struct Acceptor {
     gauge: ConnectionGauge,
 }
 
-/// Closes a rejected connection. What its client has sent is read first, so that the client sees an end and no reset.
+/// Closes a rejected connection. Drains its input first, so that the client sees EOF instead of a reset.
 async fn close_gracefully(mut stream: net::Connection, close_permits: Arc<Semaphore>) {
     let Ok(_permit) = close_permits.try_acquire() else { return };
     let shutdown = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
-    // The connection is closed, whether this worked or not.
+    // The connection is dropped regardless of the result.
     let _result = tokio::time::timeout(GRACEFUL_CLOSE_TIMEOUT, shutdown).await;
 }
 
-/// The client at the other end of a connection, for the handlers of HTTP.
+/// The remote end of a connection, as passed to HTTP handlers.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    /// Whether the connection is encrypted.
     pub(crate) encrypted: TlsStatus,
     pub(crate) streaming: StreamingFlag,
     pub(super) slot: Arc<ConnectionSlot>,
     pub(super) open_calls: OpenCallCounter,
 }
 
-/// One accepted connection. It breaks with `cut`, when it is evicted, when headers take too long, and when nothing was
-/// read for `idle_max` to twice `idle_max`, unless it carries an answer without an end.
+/// An accepted connection. It fails when it is aborted or evicted, when the header deadline expires, or when it is
+/// idle. It is idle if nothing has been read for between `idle_max` and twice `idle_max`, and no streaming response is
+/// in progress.
 pub(crate) struct Connection {
     stream: net::Connection,
     idle_max: Duration,
     idle_timer: Option<Pin<Box<Sleep>>>,
     has_read_since_idle_check: bool,
-    /// The client has said something.
+    /// Whether any read from the client has completed.
     has_read: bool,
     streaming: StreamingFlag,
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -90,7 +89,8 @@ pub(crate) struct Connection {
 }
 
 impl Acceptor {
-    /// Accepts at most `connections_max` at the same time. `cut` breaks them all.
+    /// Creates an acceptor that allows at most `connections_max` open connections. Canceling `abort` closes all of
+    /// them.
     pub(crate) fn new(api: Api, listener: Listener, calls: Arc<CallHandler>, abort: CancellationToken) -> Self {
         let listener = match &calls.options().security {
             Some(security) => listener.with_tls(security.port(api.protocol(), api.name())),
@@ -109,7 +109,8 @@ impl Acceptor {
 
     pub(crate) async fn accept(&mut self) -> (Connection, SocketAddr) {
         loop {
-            // A burst of connections must not hold up other tasks, and an evicted one should close before the next.
+            // Yield so that a burst of connections does not starve other tasks, and an evicted connection can close
+            // before the next one is accepted.
             tokio::task::yield_now().await;
             match self.listener.accept().await {
                 Ok((stream, address)) => {
@@ -148,7 +149,7 @@ impl Acceptor {
         }
     }
 
-    /// The connections as tonic takes them.
+    /// Converts the acceptor into a stream of incoming connections for tonic.
     pub(crate) fn into_stream(self) -> impl Stream<Item = io::Result<Connection>> {
         unfold(self, |mut acceptor| async move {
             let (connection, _) = acceptor.accept().await;
@@ -158,18 +159,17 @@ impl Acceptor {
 }
 
 impl Connection {
-    /// The client, for the handlers of HTTP.
     pub(crate) fn peer(&self, address: SocketAddr) -> Peer {
         let (encrypted, streaming, slot) = (self.stream.tls_status(), self.streaming.clone(), Arc::clone(&self.slot));
         Peer { address, encrypted, streaming, slot, open_calls: OpenCallCounter::default() }
     }
 
-    /// Where the HTTP server reports the requests of this connection.
+    /// Returns the tracker in which the HTTP server records this connection's requests.
     pub(crate) fn request_tracker(&self) -> Arc<RequestTracker> {
         self.header_deadline.tracker()
     }
 
-    /// Reads as much as the meter allows.
+    /// Reads as many bytes as the read throttle allows.
     fn poll_read_throttled(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Some(credit) = ready!(self.read_throttle.poll_credit(cx, &self.slot))? else {
             return Pin::new(&mut self.stream).poll_read(cx, buf);
@@ -182,8 +182,8 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// Looks after a write that waits. Before the client has said something, a port with TLS cannot write, and a server
-    /// that writes first does not read meanwhile.
+    /// Checks whether a blocked write should fail. A TLS connection cannot write until the client has sent something,
+    /// and a server that writes first does not read in the meantime, so the idle check must also run here.
     fn poll_after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
             Poll::Pending if !self.has_read => self.poll_idle(cx).map_ok(|()| 0),
@@ -192,7 +192,7 @@ impl Connection {
         }
     }
 
-    /// Breaks the connection if it is time for that. Called when there is nothing to read.
+    /// Returns an error if the connection was aborted or has timed out. Called when there is nothing to read.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.abort.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
@@ -238,8 +238,8 @@ impl AsyncWrite for Connection {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Closing a socket with unread bytes resets it, and the client would lose the response. So the rest of a rejected
-    /// request is read first.
+    /// Drains the rest of a rejected request. Closing a socket with unread data resets it, and the client would lose
+    /// the response.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_shut_down {
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
@@ -273,7 +273,7 @@ impl AsyncWrite for Connection {
 impl Connected for Connection {
     type ConnectInfo = ConnectionInfo;
 
-    /// tonic calls this once for each connection, and gives a copy to each request.
+    /// Called by tonic once per connection. Each request gets a clone of the result.
     fn connect_info(&self) -> ConnectionInfo {
         ConnectionInfo::new(self.stream.connect_info().remote_addr(), self.stream.tls_status(), Arc::clone(&self.slot))
     }

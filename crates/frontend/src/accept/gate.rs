@@ -1,6 +1,6 @@
-//! The first step of every HTTP and gRPC request, before its body is read: unauthenticated requests queue here.
+//! Middleware that throttles unauthenticated HTTP and gRPC requests before their bodies are read.
 //!
-//! The gate authorizes nothing. A request that has passed it is checked by its handler, like any other.
+//! The gate does not authorize anything. Handlers still check every request that passes it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,16 +22,17 @@ use crate::auth::{QuotaClass, TOKEN_HEADER, bearer_token, find_token, principal_
 use crate::calls::CallHandler;
 use crate::quota::Reservation;
 
-/// The first requests of a connection skip the queue, so that health probes are answered however long it is.
+/// Number of initial requests per connection that bypass the queue, so that health probes succeed regardless of the
+/// backlog.
 const UNTHROTTLED_REQUESTS: usize = 2;
-/// An unauthenticated connection is closed if it has more calls open, plus one for each anonymous lease.
+/// An unauthenticated connection is closed if its open calls exceed this number plus the number of anonymous leases.
 const OPEN_CALLS_MAX: usize = 32;
 
 /// Counts the open unauthenticated calls of a connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OpenCallCounter(Arc<AtomicUsize>);
 
-/// Dropping this ends the count of one call.
+/// Decrements the counter when dropped.
 struct OpenCallGuard(OpenCallCounter);
 
 impl Drop for OpenCallGuard {
@@ -40,12 +41,13 @@ impl Drop for OpenCallGuard {
     }
 }
 
-/// Puts the gate in front of all routes.
+/// Wraps all routes in the gate middleware.
 pub(crate) fn with_gate(routes: Router, calls: &Arc<CallHandler>) -> Router {
     routes.layer(from_fn_with_state(Arc::clone(calls), throttle_unauthenticated))
 }
 
-/// Notes the standing of so many requests on a connection. Returns their place in the queue, if they have to wait.
+/// Records the quota class of a batch of `requests` on a connection. Returns a reservation to wait for if they are
+/// throttled.
 pub(crate) fn admit(
     calls: &CallHandler,
     slot: &ConnectionSlot,
@@ -53,7 +55,8 @@ pub(crate) fn admit(
     requests: usize,
 ) -> Option<Reservation> {
     let quota_class = match (quota_class, slot.quota_class()) {
-        // A proxy sends the requests of many clients over one connection. One of them must not throttle the others.
+        // A proxy multiplexes many clients over one connection. One unauthenticated client must not get the others
+        // throttled.
         (QuotaClass::Unauthenticated, QuotaClass::Token(earlier)) => calls.quota_class(Some(Principal::Token(earlier))),
         _ => quota_class,
     };
@@ -85,7 +88,7 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
     if let Some(reservation) = reservation {
         reservation.wait().await;
     }
-    // A stream is open until its body is dropped.
+    // A streaming call counts as open until its response body is dropped.
     let keep_open = move |error| {
         let _open = &call;
         error
@@ -93,7 +96,7 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
     next.run(request).await.map(|body| Body::new(body.map_err(keep_open)))
 }
 
-/// The standing that any of the credentials in these headers gives.
+/// Returns the highest quota class among the credentials in `headers`.
 fn quota_class_of(headers: &HeaderMap, calls: &CallHandler) -> QuotaClass {
     let authorization =
         headers.get(AUTHORIZATION).map(|value| bearer_token(value.as_bytes()).unwrap_or(value.as_bytes()));

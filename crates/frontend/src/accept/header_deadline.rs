@@ -1,7 +1,7 @@
-//! The deadline for the headers of an HTTP/1 request, and for the preface of HTTP/2.
+//! The deadline for receiving HTTP/1 request headers or the HTTP/2 preface.
 //!
-//! It starts with their first byte. The timeout of hyper starts after the previous response, and would close idle
-//! connections that clients keep in pools. After the preface, keep-alive pings detect a frame that stays incomplete.
+//! The deadline starts at the first byte. hyper's own timeout starts after the previous response, and would close idle
+//! connections that clients keep in pools. After the preface, keep-alive pings detect incomplete frames.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,11 +12,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::Sleep;
 
-/// How long headers may take.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// What the HTTP server reports to a connection about its requests.
+/// The progress of a connection's requests, as recorded by the HTTP server.
 #[derive(Debug, Default)]
 pub(crate) struct RequestTracker {
     started: AtomicU64,
@@ -28,25 +27,25 @@ pub(crate) struct RequestTracker {
 pub(super) struct HeaderDeadline {
     tracker: Arc<RequestTracker>,
     timeout: Duration,
-    /// What has not arrived of the preface. None: the client speaks HTTP/1.
+    /// The part of the HTTP/2 preface that has not arrived yet. `None` if the client uses HTTP/1.
     remaining_preface: Option<&'static [u8]>,
-    /// With the number of requests that had begun at its start.
+    /// The number of requests that had started when the timer was set, and the timer.
     timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
 impl RequestTracker {
-    /// The headers of a request are complete.
+    /// Records that the headers of a request have been received.
     pub(crate) fn record_request(&self) {
         self.started.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The response is ready. `is_rejected`: the body of the request may be unread.
+    /// Records that a response is ready. If `is_rejected` is set, the request body may still be unread.
     pub(crate) fn record_response(&self, is_rejected: bool) {
         self.completed.fetch_add(1, Ordering::Relaxed);
         self.last_was_rejected.store(is_rejected, Ordering::Relaxed);
     }
 
-    /// The node stops, and no longer waits for the rest of a rejected request.
+    /// Records that the node is shutting down, so rejected requests are no longer drained.
     pub(crate) fn set_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
@@ -61,7 +60,7 @@ impl HeaderDeadline {
         Arc::clone(&self.tracker)
     }
 
-    /// Notes bytes of the client. Between two requests, they start the deadline.
+    /// Records bytes read from the client. Starts the deadline if no request is in progress.
     pub(super) fn record_read(&mut self, bytes: &[u8]) {
         self.remaining_preface =
             self.remaining_preface.and_then(|rest| rest.strip_prefix(&bytes[..bytes.len().min(rest.len())]));
@@ -76,7 +75,7 @@ impl HeaderDeadline {
         self.is_running() && self.timer.as_mut().is_some_and(|(_, timer)| timer.poll_unpin(cx).is_ready())
     }
 
-    /// Whether the client may still be sending a request that was rejected. If so, the deadline applies to the rest.
+    /// Returns whether the client may still be sending a rejected request. If so, the deadline applies to draining it.
     pub(super) fn should_drain_request(&mut self) -> bool {
         if self.tracker.last_was_rejected.load(Ordering::Relaxed) {
             self.start();

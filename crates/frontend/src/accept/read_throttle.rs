@@ -1,6 +1,6 @@
-//! Limits what is read from an unauthenticated HTTP or gRPC connection.
+//! Throttles reads from unauthenticated HTTP and gRPC connections.
 //!
-//! This bounds what never reaches a handler: incomplete messages, frames of HTTP/2, and bodies that are discarded.
+//! This limits input that never reaches a handler: incomplete messages, HTTP/2 frames, and discarded bodies.
 
 use std::io;
 use std::pin::Pin;
@@ -16,12 +16,12 @@ use super::slots::ConnectionSlot;
 use crate::auth::QuotaClass;
 use crate::calls::CallHandler;
 
-/// So many bytes are read without delay.
+/// Number of bytes that a connection may send before it is throttled.
 pub(crate) const UNTHROTTLED_BYTES: usize = 16 * 1024;
-/// Beyond them, so many bytes count as one unauthenticated request.
+/// Beyond `UNTHROTTLED_BYTES`, this many bytes count as one unauthenticated request.
 pub(crate) const BYTES_PER_REQUEST: usize = 8 * 1024;
-/// A connection is closed so long after its free bytes, unless it authenticates. Together with the rate of
-/// unauthenticated requests, this bounds what all such connections have buffered beyond their free bytes: 50 MiB.
+/// A connection is closed if it has not authenticated this long after using up its unthrottled bytes. Together with the
+/// rate limit on unauthenticated requests, this caps the additional data buffered by all such connections at 50 MiB.
 const THROTTLED_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct ReadThrottle {
@@ -36,7 +36,7 @@ impl ReadThrottle {
         Self { calls, credit: UNTHROTTLED_BYTES, refill: None, deadline: None }
     }
 
-    /// How many bytes may be read now. None: there is no limit.
+    /// Returns the number of bytes that may be read now, or `None` if there is no limit.
     pub(super) fn poll_credit(
         &mut self,
         cx: &mut Context<'_>,

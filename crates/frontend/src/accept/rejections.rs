@@ -1,6 +1,7 @@
-//! Connections that are closed as soon as they come, for want of room.
+//! Logs connections that are rejected for lack of capacity.
 //!
-//! One line a minute tells of all of them. A server with too many clients has no use for a line about each.
+//! At most one summary line is logged per minute, because a line per connection would flood the log of an overloaded
+//! server.
 
 use std::time::Duration;
 
@@ -12,20 +13,20 @@ use crate::metrics;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The rejected connections of one port.
+/// Rate-limited log of the connections that one listener has rejected.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionLog(Mutex<UnreportedRejections>);
 
-/// What the log has not told yet.
+/// Rejections since the last warning.
 #[derive(Debug, Default)]
 struct UnreportedRejections {
     count: u64,
-    /// When the last warning was written, in monotonic time.
+    /// Monotonic time of the last warning.
     last_warning: Option<Duration>,
 }
 
 impl RejectionLog {
-    /// Counts one more, and tells why.
+    /// Counts a rejection, and logs a warning with `reason` if one is due.
     pub(crate) fn record(&self, reason: &dyn std::fmt::Display) {
         metrics::record_rejected_connection();
         if let Some(count) = self.take_count_if_due(Clock::system().monotonic()) {
@@ -33,7 +34,7 @@ impl RejectionLog {
         }
     }
 
-    /// How many to warn about, if it is time for a warning.
+    /// Counts a rejection. If a warning is due, returns the number of unreported rejections and resets it.
     fn take_count_if_due(&self, now: Duration) -> Option<u64> {
         let mut unreported = self.0.lock();
         unreported.count += 1;
@@ -45,7 +46,7 @@ impl RejectionLog {
     }
 }
 
-/// Why a connection is rejected while the process has few file descriptors left.
+/// The rejection reason when the process is low on file descriptors.
 pub(crate) const LOW_DESCRIPTORS_MESSAGE: &str =
     "low on file descriptors; the rest are reserved for the Raft log and peers (raise LimitNOFILE or ulimit -n)";
 

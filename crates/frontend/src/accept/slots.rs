@@ -1,7 +1,7 @@
-//! Decides which connections a listener keeps when it is full.
+//! Connection limit and eviction policy of a listener.
 //!
-//! A new connection evicts the oldest one that is unauthenticated, or beyond the share of its principal. While there is
-//! room, all of them are served.
+//! When the listener is full, a new connection evicts the oldest one that is unauthenticated or exceeds its principal's
+//! share. Below the limit, all connections are served.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::auth::QuotaClass;
 use crate::quota::{FairShares, SharePermit};
 
-/// So many connections are evicted for each one that is rejected for lack of file descriptors. Most of the following
-/// ones then find room.
+/// Number of connections to evict each time one is rejected for lack of file descriptors, so that most subsequent
+/// connections can be accepted.
 const EVICTIONS_PER_REJECTION: usize = 16;
 
 /// The open connections of one listener.
@@ -26,7 +26,7 @@ pub(crate) struct ConnectionSlots {
     table: Mutex<SlotTable>,
 }
 
-/// What closes each connection, in the order of their arrival.
+/// The cancellation token of each connection, in order of arrival.
 #[derive(Debug, Default)]
 struct SlotTable {
     last_id: u64,
@@ -34,12 +34,12 @@ struct SlotTable {
     evictable: BTreeMap<u64, CancellationToken>,
 }
 
-/// One open connection. Dropping it makes room.
+/// The slot of one open connection, freed when dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     id: u64,
-    /// Closes the connection.
+    /// Canceling this token closes the connection.
     pub(crate) close: CancellationToken,
     state: Mutex<SlotState>,
     class_change_waker: AtomicWaker,
@@ -48,7 +48,7 @@ pub(crate) struct ConnectionSlot {
 #[derive(Debug)]
 struct SlotState {
     quota_class: QuotaClass,
-    /// None: the connection can be evicted.
+    /// `None` if the connection can be evicted.
     share: Option<SharePermit>,
     unauthenticated_requests: usize,
 }
@@ -58,9 +58,11 @@ impl ConnectionSlots {
         Arc::new(Self { max, shares: FairShares::new("connections", max), table: Mutex::default() })
     }
 
-    /// Finds room for a connection that `cut` closes. `is_short`: the process is short of file descriptors.
+    /// Allocates a slot for a new connection, evicting another one if necessary. Canceling `abort` closes the
+    /// connection.
     ///
-    /// Then the connection is rejected, because its descriptor is one of those reserved for the log and for peers.
+    /// If `is_low_on_descriptors` is set, the connection is always rejected, because it uses one of the descriptors
+    /// that are reserved for the log and for peers.
     pub(crate) fn allocate(
         self: &Arc<Self>,
         is_low_on_descriptors: bool,
@@ -95,7 +97,7 @@ impl ConnectionSlots {
 }
 
 impl ConnectionSlot {
-    /// The standing of the latest request. Before the first one, a connection is unauthenticated.
+    /// Returns the quota class of the latest request. A connection is unauthenticated until its first request.
     pub(crate) fn quota_class(&self) -> QuotaClass {
         self.state.lock().quota_class
     }
@@ -114,12 +116,12 @@ impl ConnectionSlot {
         self.class_change_waker.wake();
     }
 
-    /// Wakes a task at the next change of the standing.
+    /// Registers `waker` to be woken when the quota class changes.
     pub(super) fn wake_on_change(&self, waker: &Waker) {
         self.class_change_waker.register(waker);
     }
 
-    /// Counts unauthenticated requests. Returns how many the connection has sent in all.
+    /// Adds to the connection's count of unauthenticated requests, and returns the new total.
     pub(crate) fn add_unauthenticated_requests(&self, requests: usize) -> usize {
         let mut state = self.state.lock();
         state.unauthenticated_requests += requests;

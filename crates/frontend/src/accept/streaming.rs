@@ -1,19 +1,19 @@
-//! Answers that have no end.
+//! Tracks whether a connection is sending a streaming response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether a connection over HTTP/1.1 carries such an answer. Its client says nothing meanwhile, and is not idle. If
-/// the client is gone, TCP notices, because the answer goes on.
+/// Set while an HTTP/1.1 connection is sending a streaming response. The client sends nothing during that time, but
+/// must not be treated as idle. TCP detects a dead client because the server keeps writing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StreamingFlag(Arc<AtomicBool>);
 
-/// The answer ends when this is dropped.
+/// Clears the [`StreamingFlag`] when dropped.
 #[derive(Debug)]
 pub(crate) struct StreamingGuard(Arc<AtomicBool>);
 
 impl StreamingFlag {
-    /// Begins one.
+    /// Sets the flag until the returned guard is dropped.
     pub(crate) fn begin(&self) -> StreamingGuard {
         self.0.store(true, Ordering::Relaxed);
         StreamingGuard(Arc::clone(&self.0))

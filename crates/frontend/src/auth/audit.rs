@@ -1,5 +1,5 @@
-//! Lines in the log that say who changed the cluster: one for each act, also for one that was refused. Calls that were
-//! refused for want of a right have lines, too.
+//! The audit log. It has one line for each administrative action, whether or not the action succeeded, and records
+//! calls that were denied for lack of permission.
 
 use std::time::Duration;
 
@@ -13,31 +13,31 @@ use tracing::info;
 use super::ClientContext;
 use crate::error::{CallError, status};
 
-/// The most lines about refused calls in one second. A client that tries again and again must not fill the disk.
+/// Rate limit for lines about failed calls, so that a client that keeps retrying cannot fill the disk.
 const FAILURE_LINES_PER_SECOND: u32 = 20;
-/// The most bytes of one text in the line of a failed call. A lock name of the default maximum length fits.
+/// Maximum length of each string logged for a failed call. Large enough for a lock name of the default maximum length.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// What is done to the cluster.
+/// An administrative action that is recorded in the audit log.
 #[derive(Debug)]
 pub(crate) enum AuditAction {
     ForceRelease(ForceRelease),
-    /// Without a level, to the highest that all members support.
+    /// The target level, or `None` for the highest level that all members support.
     RaiseLevel(Option<u32>),
     RemoveNode(u64),
-    /// Without a node, to the best follower.
+    /// The target node, or `None` for the most suitable follower.
     TransferLeader(Option<u64>),
     SetLimits(ChangeLimits),
     ChangeAccess(ChangeAccess),
 }
 
-/// An act that began. If its call breaks off, nobody has heard of its end, and the line says so.
+/// An audited action in progress. If the guard is dropped before `finish`, the result is logged as unknown.
 #[derive(Debug)]
 pub(crate) struct AuditGuard {
     client: ClientContext,
-    /// Who has the caller's token. None: it has none.
+    /// `None` if the client is anonymous.
     principal_name: Option<String>,
-    /// Whether the client has the secret, or the role `admin` in any namespace.
+    /// Whether the client has the cluster secret, or the `admin` role in any namespace.
     is_admin: bool,
     action: AuditAction,
     is_finished: bool,
@@ -53,14 +53,14 @@ impl AuditGuard {
         Self { client, principal_name, is_admin, action, is_finished: false }
     }
 
-    /// Writes the line. `done` says in a word what came of it.
+    /// Writes the audit line. `result_label` describes a successful result in one word.
     pub(crate) fn finish<T>(mut self, result: &Result<T, CallError>, result_label: impl FnOnce(&T) -> &'static str) {
         self.is_finished = true;
         match result {
             Ok(result) => self.write(result_label(result), None, None),
             Err(error) => {
                 let is_denied = error.denial_reason().is_some();
-                // A forced release is counted with its call.
+                // A denied force-release is already counted by its call handler.
                 if is_denied && !matches!(self.action, AuditAction::ForceRelease(_)) {
                     crate::metrics::DENIED_CALLS.increment(self.client.api);
                 }
@@ -69,8 +69,8 @@ impl AuditGuard {
         }
     }
 
-    /// Anybody can cause failures, so their lines are rate-limited. A failure of an admin that is not a denial is
-    /// always logged, because the act may have been applied.
+    /// Logs a failure. Any client can cause failures, so they are rate-limited. The exception is an admin's failure
+    /// other than a denial, which is always logged because the action may have been applied.
     fn write_failure(&self, result: &str, why: &str, is_denied: bool) {
         if self.is_admin && !is_denied {
             self.write(result, Some(why), None);
@@ -82,7 +82,7 @@ impl AuditGuard {
     fn write(&self, result: &str, why: Option<&str>, left_out: Option<u64>) {
         let (door, peer, caller) =
             (self.client.api.name(), self.client.address.map(display), self.principal_name.as_deref());
-        // The texts of an act that succeeded have passed validation.
+        // The strings of a successful action have passed validation, so they need no truncation.
         let truncate_if_failed = |text: &str| if why.is_some() { truncated(text) } else { text.to_owned() };
         let why = why.map(truncated);
         match &self.action {
@@ -123,7 +123,7 @@ impl Drop for AuditGuard {
     }
 }
 
-/// Cuts a text from a failed request to [`TEXT_BYTES_MAX`], and notes its full length.
+/// Truncates a string from a failed request to [`TEXT_BYTES_MAX`], and appends its original length.
 fn truncated(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
@@ -132,7 +132,8 @@ fn truncated(text: &str) -> String {
     format!("{start}… ({} bytes)", text.len())
 }
 
-/// What a change of access does, to whom, and which rights it gives. It has no tokens, and no hashes of them.
+/// Returns the action, principal name and permissions to log for an access change. Never includes tokens or token
+/// hashes.
 fn access_change_fields(change: &ChangeAccess) -> (&'static str, Option<&str>, Option<String>) {
     match change {
         ChangeAccess::Grant { name, role, namespaces, .. } => {
@@ -149,7 +150,7 @@ fn access_change_fields(change: &ChangeAccess) -> (&'static str, Option<&str>, O
     }
 }
 
-/// Writes a line about a call that was refused for want of a right, and counts it.
+/// Logs and counts a call that was denied for lack of permission.
 pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallError) {
     crate::metrics::DENIED_CALLS.increment(caller.api);
     let Some(left_out) = admit_line() else { return };
@@ -161,14 +162,15 @@ pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallE
     info!(target: AUDIT_TARGET, act = "refused", door, peer, caller, call, namespace, lock, result, why = %why, left_out);
 }
 
-/// None: the rate limit drops this line. Otherwise the number of lines dropped before it, if there were any.
+/// Returns `None` if the rate limit suppresses this line. Otherwise returns the number of lines suppressed before it,
+/// if any.
 fn admit_line() -> Option<Option<u64>> {
     LINE_LIMITER.lock().admit(Clock::system().monotonic()).map(|left_out| (left_out > 0).then_some(left_out))
 }
 
 static LINE_LIMITER: Mutex<LineLimiter> = Mutex::new(LineLimiter { second: 0, written: 0, suppressed: 0 });
 
-/// The lines about refused calls in the present second.
+/// Limits the number of lines about failed calls per second.
 #[derive(Debug)]
 struct LineLimiter {
     second: u64,
@@ -177,7 +179,7 @@ struct LineLimiter {
 }
 
 impl LineLimiter {
-    /// Whether there is room for one more line. It tells how many were left out before it.
+    /// Returns the number of lines suppressed since the last admitted one, or `None` if this line is suppressed too.
     fn admit(&mut self, now: Duration) -> Option<u64> {
         if now.as_secs() != self.second {
             (self.second, self.written) = (now.as_secs(), 0);

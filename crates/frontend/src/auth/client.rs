@@ -1,4 +1,4 @@
-//! Who calls: by which door, from where, and what it has proved to be.
+//! The client of a call: its API, its address, and the principal that it has authenticated as.
 
 use std::net::SocketAddr;
 
@@ -8,27 +8,27 @@ use super::audit;
 use crate::error::CallError;
 use crate::metrics::{self, Api};
 
-/// The tokens that `leasehold access grant` makes begin so.
+/// Prefix of the tokens that `leasehold access grant` generates.
 const TOKEN_PREFIX: &[u8] = b"lht_";
 const BEARER_PREFIX: &[u8] = b"bearer ";
 
-/// The caller of one call, or of all operations of a stream.
+/// The client of one call, or of all operations on a stream.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClientContext {
     pub(crate) api: Api,
     pub(crate) address: Option<SocketAddr>,
-    /// None: it has proved nothing. Such calls are *unnamed*.
+    /// `None` if the client is anonymous.
     pub(crate) principal: Option<Principal>,
 }
 
-/// Which quotas apply to a client.
+/// Determines which quotas apply to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum QuotaClass {
-    /// It has no token although the cluster requires one, or its token is unknown or revoked.
+    /// The client has no token although the cluster requires one, or its token is unknown or revoked.
     Unauthenticated,
-    /// It has the secret, or the cluster requires no tokens.
+    /// The client has the cluster secret, or the cluster does not require tokens.
     Unrestricted,
-    /// It has a valid token.
+    /// The client has a valid token.
     Token(TokenHash),
 }
 
@@ -45,7 +45,7 @@ impl QuotaClass {
 }
 
 impl ClientContext {
-    /// Refuses a caller that does not have a role in a namespace now.
+    /// Checks that the client currently has `required_role` in `namespace`.
     pub(crate) fn check_role(
         &self,
         state: &StateMachine,
@@ -56,7 +56,7 @@ impl ClientContext {
         checked.map_err(|reason| state.denial(self.principal.as_ref(), reason, (Some(namespace), None)).into())
     }
 
-    /// Refuses a caller that may do nothing at all.
+    /// Rejects a client whose token is unknown, or is missing although required.
     pub(crate) fn check_authenticated(&self, state: &StateMachine) -> Result<(), CallError> {
         match state.check_access(self.principal.as_ref(), Role::Read, "") {
             Err(reason @ (DenialReason::Unnamed | DenialReason::Unknown)) => Err(self.denial_error(state, reason)),
@@ -64,19 +64,20 @@ impl ClientContext {
         }
     }
 
-    /// The error for a denied call that is aimed at no namespace.
+    /// Builds the error for a denied call that does not target a namespace.
     pub(crate) fn denial_error(&self, state: &StateMachine, reason: DenialReason) -> CallError {
         state.denial(self.principal.as_ref(), reason, (None, None)).into()
     }
 
-    /// Notes that a call was refused, if that was for want of a right.
+    /// Writes an audit line if `error` is a permission denial.
     pub(crate) fn audit_if_denied(&self, error: &CallError, call: &'static str) {
         if error.denial_reason().is_some() {
             audit::log_denial(self, call, error);
         }
     }
 
-    /// Counts a call that takes a right, so that an operator learns who still comes without a name.
+    /// Counts an anonymous call that needs a permission, so that operators can see whether any clients still lack a
+    /// token.
     pub(crate) fn count_if_anonymous(&self) {
         if self.principal.is_none() {
             metrics::ANONYMOUS_CALLS.increment(self.api);
@@ -84,16 +85,16 @@ impl ClientContext {
     }
 }
 
-/// The token in a header `Authorization: Bearer TOKEN`.
+/// Extracts the token from an `Authorization: Bearer TOKEN` header.
 pub(crate) fn bearer_token(authorization: &[u8]) -> Option<&[u8]> {
     let (scheme, token) = authorization.split_at_checked(BEARER_PREFIX.len())?;
     scheme.eq_ignore_ascii_case(BEARER_PREFIX).then(|| token.trim_ascii())
 }
 
-/// Whom a token names.
+/// Returns the principal that a token identifies.
 ///
-/// Programs also send tokens that are meant for a proxy on the way. As long as a cluster requires none, those name
-/// nobody, and do no harm.
+/// Clients may also send tokens that are meant for a proxy. As long as the cluster does not require tokens, those are
+/// ignored and the client is anonymous.
 pub(crate) fn principal_for_token(token: &[u8], state: &StateMachine) -> Option<Principal> {
     let principal = Principal::Token(TokenHash::from_token(token));
     let is_leasehold_token =
@@ -101,13 +102,13 @@ pub(crate) fn principal_for_token(token: &[u8], state: &StateMachine) -> Option<
     is_leasehold_token.then_some(principal)
 }
 
-/// Whether somebody has this token.
+/// Returns whether the cluster recognizes this principal.
 pub(crate) fn is_known_principal(principal: &Principal, state: &StateMachine) -> bool {
-    // Below that level, nobody asks.
+    // Below this level, `check_access` does not check tokens.
     state.level() >= LEVEL_ACCESS && state.check_access(Some(principal), Role::Read, "") != Err(DenialReason::Unknown)
 }
 
-/// Whether a text can only be a token of Leasehold.
+/// Returns whether `token` has the prefix of a Leasehold token.
 pub(crate) fn has_token_prefix(token: &[u8]) -> bool {
     token.starts_with(TOKEN_PREFIX)
 }

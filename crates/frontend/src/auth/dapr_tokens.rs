@@ -1,13 +1,13 @@
-//! The Dapr API tokens of this node's configuration.
+//! The Dapr API tokens in this node's configuration.
 
 use subtle::ConstantTimeEq;
 
 use crate::options::DaprToken;
 
-/// The header, or gRPC metadata, with the token.
+/// The HTTP header or gRPC metadata key that carries the token.
 pub(crate) const TOKEN_HEADER: &str = "dapr-api-token";
 
-/// Finds the token of a call. The time that this takes does not tell how close a wrong token is.
+/// Looks up the presented token. Uses constant-time comparisons, so that timing does not reveal how close a guess is.
 pub(crate) fn find_token<'a>(tokens: &'a [DaprToken], presented: &[u8]) -> Option<&'a DaprToken> {
     let mut found = None;
     for token in tokens {

@@ -1,4 +1,4 @@
-//! Authentication and authorization for all APIs: the principal of a call and its permission checks (`caller`),
+//! Authentication and authorization for all APIs: the principal of a call and its permission checks (`client`),
 //! credentials from the configuration (`passwords`, `dapr_tokens`), and the [`audit`] log.
 //!
 //! The checks here guard reads, and reject some writes early. The state machine authorizes every write when it applies

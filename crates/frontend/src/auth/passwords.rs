@@ -1,11 +1,11 @@
-//! The passwords of this node's configuration, as callers of the cluster: they have names there, and can be revoked
-//! like tokens.
+//! Registers the passwords in this node's configuration as principals, so that they have names and can be revoked like
+//! tokens.
 //!
-//! Each node enters its own when it starts, or once the format level allows it. Until then such clients are unnamed
-//! callers, as in a cluster without a secret, where nobody has rights.
+//! Each node registers its passwords at startup, or as soon as the format level allows it. Until then their clients are
+//! anonymous, as in a cluster without a secret, which has no access control.
 //!
-//! A password counts only at the door, and on the nodes, whose configuration has it. So what stands for it in the
-//! cluster is no hash of the password alone: nobody else could send that.
+//! A password is valid only for the API and on the nodes where it is configured. Its token hash therefore covers more
+//! than the password, so that the password cannot be presented as a token elsewhere.
 
 use std::time::Duration;
 
@@ -21,34 +21,34 @@ use tracing::{info, warn};
 
 use crate::options::{DaprOptions, FrontendOptions, RedisOptions};
 
-/// How often a node looks whether the level allows names, and tries again what failed.
+/// Interval for polling the format level and for retrying failed registrations.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A password, as the cluster knows it.
+/// The principal that represents a configured password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PasswordPrincipal {
     name: String,
-    /// What its clients are told apart by.
+    /// The token hash that identifies clients with this password.
     pub(crate) hash: TokenHash,
     namespaces: Vec<String>,
 }
 
-/// Whether the cluster knows the passwords of this node.
+/// Whether this node's passwords are registered in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RegistrationStatus {
-    /// It may know them.
+    /// Not determined yet. They may be registered.
     Unknown,
     Unregistered,
     Registered,
 }
 
-/// See the module.
+/// Tracks the registration of this node's passwords.
 #[derive(Debug)]
 pub(crate) struct PasswordRegistry(watch::Receiver<RegistrationStatus>);
 
 impl PasswordPrincipal {
-    /// `parts` are all that a client proves and gets with the password.
+    /// `parts` must contain all credentials that the client presents, and everything that they give access to.
     fn new(label: &str, parts: &[&str], namespaces: Vec<String>) -> Self {
         let hash = TokenHash::from_token(parts.join("\0").as_bytes());
         let suffix = hash.name_suffix();
@@ -59,13 +59,12 @@ impl PasswordPrincipal {
         Self { name: name + &suffix, hash, namespaces }
     }
 
-    /// The password of a user of Redis.
     pub(crate) fn from_redis(user: &str, namespace: &str, password: &str) -> Self {
         let parts = ["redis", user, namespace, password];
         Self::new(&format!("redis:{user}@{namespace}"), &parts, vec![namespace.to_owned()])
     }
 
-    /// A token of Dapr's API. It leads to all stores of the node.
+    /// Creates the principal for a Dapr API token, which gives access to all stores of this node.
     pub(crate) fn from_dapr(app: Option<&str>, token: &str, options: &DaprOptions) -> Self {
         let mut namespaces: Vec<String> = options.stores.iter().map(|store| store.namespace.clone()).collect();
         namespaces.sort_unstable();
@@ -88,9 +87,9 @@ impl PasswordPrincipal {
 }
 
 impl PasswordRegistry {
-    /// Enters the passwords in the background, until `stop`.
+    /// Registers the passwords in a background task, which ends when `stop` is canceled.
     pub(crate) fn start(node: Node, options: &FrontendOptions, stop: CancellationToken) -> Self {
-        // Without a secret, nobody can give or take rights.
+        // Without a cluster secret, permissions cannot be granted or revoked.
         let passwords =
             if options.security.is_some() { PasswordPrincipal::all_from_options(options) } else { Vec::new() };
         let (sender, status) = watch::channel(if passwords.is_empty() {
@@ -106,13 +105,13 @@ impl PasswordRegistry {
         Self(status)
     }
 
-    /// Whether the cluster knows the passwords of this node, and so can revoke them.
+    /// Returns whether this node's passwords are registered, and can therefore be revoked.
     pub(crate) fn is_registered(&self) -> bool {
         *self.0.borrow() == RegistrationStatus::Registered
     }
 
-    /// Who comes with a password. Waits until it is clear whether the cluster knows the passwords of this node, because
-    /// it may have been revoked.
+    /// Returns the principal for a password hash. Waits until the registration status is known, because the password
+    /// may have been revoked.
     pub(crate) async fn principal(&self, hash: TokenHash, deadline: Instant) -> Option<Principal> {
         let mut status = *self.0.borrow();
         if status == RegistrationStatus::Unknown {
@@ -125,7 +124,7 @@ impl PasswordRegistry {
     }
 }
 
-/// Enters passwords once the format level allows it.
+/// Registers the passwords as soon as the format level allows it.
 async fn register(node: &Node, passwords: &[PasswordPrincipal], status: &watch::Sender<RegistrationStatus>) {
     loop {
         if node.read_barrier(deadline_after(SUBMIT_TIMEOUT)).await.is_ok() && node.state().cluster().is_some() {
@@ -144,7 +143,8 @@ async fn register(node: &Node, passwords: &[PasswordPrincipal], status: &watch::
     }
 }
 
-/// Enters the passwords that the cluster does not know. None: it is to be tried again. False: one was refused.
+/// Registers the passwords that are not registered yet. Returns `None` if the attempt must be retried, and
+/// `Some(false)` if a password was rejected.
 async fn register_missing(node: &Node, passwords: &[PasswordPrincipal]) -> Option<bool> {
     let missing: Vec<&PasswordPrincipal> = {
         let state = node.state();

@@ -1,4 +1,4 @@
-//! Who may use the cluster: reads and changes it for whom has the secret.
+//! Calls that list and change principals and their permissions. They require the cluster secret.
 
 use leasehold_consensus::SubmitError;
 use leasehold_consensus::clock::Clock;
@@ -16,7 +16,7 @@ use crate::error::CallError;
 use crate::{convert, metrics, validate};
 
 impl CallHandler {
-    /// A page of those who have a token or a configured password.
+    /// Returns a page of the principals, including configured passwords.
     pub(crate) async fn list_access(
         &self,
         message: v1::ListAccessRequest,
@@ -48,7 +48,6 @@ impl CallHandler {
         Ok(v1::ListAccessResponse { entries, next_page_token: next.unwrap_or_default(), required, unnamed: anonymous })
     }
 
-    /// Changes who may do what.
     pub(crate) async fn change_access(
         &self,
         message: v1::ChangeAccessRequest,
@@ -81,14 +80,14 @@ impl CallHandler {
         audit.finish(&changed, |()| "done");
         changed?;
         let Some(name) = name else { return Ok(v1::ChangeAccessResponse::default()) };
-        // The change is made, so the answer must not fail. Without the barrier it may lack the entry.
+        // The change is committed, so the call must not fail. If the barrier fails, the response may lack the entry.
         let _best_effort = self.read_barrier(time).await;
         let state = self.node.state();
         let entry = state.access_entries().find(|entry| entry.name == name);
         Ok(v1::ChangeAccessResponse { entry: entry.map(|entry| convert::access_entry(entry, state.now())) })
     }
 
-    /// Tells a change that the present callers do not allow from one that could never be.
+    /// Distinguishes a change that conflicts with the existing principals from one that is invalid in itself.
     async fn classify_rejection(&self, rejection: Rejection, change: &ChangeAccess, time: CallTiming) -> CallError {
         let Rejection::Invalid { field, problem } = rejection else { return rejection.into() };
         let _best_effort = self.read_barrier(time).await;
@@ -106,7 +105,8 @@ impl CallHandler {
         }
     }
 
-    /// Refuses to require tokens while somebody without one could write into the log.
+    /// Rejects a change that would require tokens while a peer port accepts plaintext, because that port allows writing
+    /// to the log without a token.
     async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> Result<(), CallError> {
         let ChangeAccess::Require { on: true } = change else { return Ok(()) };
         self.read_barrier(time).await?;

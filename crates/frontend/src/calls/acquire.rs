@@ -1,13 +1,13 @@
-//! Taking locks, at once or after a wait, and giving up.
+//! Acquiring locks, with or without waiting, and canceling acquires.
 //!
-//! **Tries on held locks.** A try needs no log entry where "held" is all that the log could answer: it is the first
-//! attempt of an unknown id, and the holder is not due by the leader's clock. The leader tells its clock with the read
-//! index, which a majority confirms (M23). The tables of this node say whether it is worth asking. So a try that may be
-//! granted costs nothing more, and its command goes out at once. The random logs of `tests/reference` compare each
-//! such refusal with what the log would have answered.
+//! **Try-locks on held locks.** A try-lock needs no log entry if "held" is its only possible outcome: it is the first
+//! attempt of an unknown request id, and the holder has not expired by the leader's clock. The leader returns its clock
+//! with the read index, which a quorum confirms (M23). This path is taken only if the local state shows the lock as
+//! held, so a try-lock that may succeed is submitted immediately at no extra cost. The randomized logs in
+//! `tests/reference` compare each such denial with the outcome that the log would have produced.
 //!
-//! **Waits.** A call registers its wait before it submits, because this node may apply the grant before the outcome
-//! comes back. What ends a wait is in `waits`, what becomes of a call that breaks off in `cancel`.
+//! **Waits.** A call registers its wait before it submits the command, because this node may apply the grant before the
+//! outcome arrives. See `waits` for how a wait ends, and `cancel` for aborted calls.
 
 use leasehold_consensus::SubmitError;
 use leasehold_failpoints::failpoint;
@@ -25,7 +25,7 @@ use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::{convert, validate};
 
-/// An answer that was not handed out yet. Until then, dropping it gives up what was acquired.
+/// A response that has not been delivered yet. Dropping it releases the acquired locks.
 #[derive(Debug)]
 pub(crate) struct GuardedResponse {
     response: v1::AcquireResponse,
@@ -33,7 +33,8 @@ pub(crate) struct GuardedResponse {
 }
 
 impl GuardedResponse {
-    /// The answer. From here on the lease, or the client's own cancel, ends the grant.
+    /// Disarms the guard and returns the response. From here on, the grant ends with its lease or when the client
+    /// cancels it.
     pub(crate) fn into_response(self) -> v1::AcquireResponse {
         if let Some(guard) = self.guard {
             guard.disarm();
@@ -41,7 +42,7 @@ impl GuardedResponse {
         self.response
     }
 
-    /// The result in a word, for a counter.
+    /// Returns the value of the `result` label for metrics.
     pub(crate) fn result_label(&self) -> &'static str {
         match &self.response.result {
             Some(AcquireResult::Granted(_)) => "ok",
@@ -53,52 +54,53 @@ impl GuardedResponse {
         }
     }
 
-    /// Whether other holders are in the way.
+    /// Returns whether the acquire was denied because the lock is held or waiting would deadlock.
     pub(crate) fn is_denied(&self) -> bool {
         matches!(self.response.result, Some(AcquireResult::Held(_) | AcquireResult::Deadlock(_)))
     }
 
-    /// The answer, and the guard that gives up what was acquired, for callers that hand the answer out later.
+    /// Returns the response and its still armed guard, for APIs that deliver the response later.
     pub(crate) fn into_parts(self) -> (v1::AcquireResponse, Option<CancelGuard>) {
         (self.response, self.guard)
     }
 }
 
-/// An acquire that was checked, and not submitted yet.
+/// An acquire that has been validated but not submitted.
 pub(crate) struct ValidatedAcquire {
     pub(crate) acquire: Acquire,
     pub(crate) guard: CancelGuard,
-    /// By the tables of this node the locks are held. So the leader may say so without a log entry.
+    /// Whether this is a try-lock that the local state would deny. If so, it may not need a log entry.
     may_be_busy: bool,
-    /// By the state of this node the client lacks permission. The guard is not armed until that is settled, because a
-    /// cancel would let such a client write to the log.
+    /// Whether the client lacks permission according to the local state. If so, the guard stays disarmed until the
+    /// client is authorized, because a cancel would let an unauthorized client write to the log.
     may_be_denied: bool,
 }
 
 impl ValidatedAcquire {
-    /// Whether the outcome of its command is the answer. All others need more than one step.
+    /// Returns whether the response follows directly from the outcome of one command, with no further steps.
     pub(crate) fn is_single_command(&self) -> bool {
         self.acquire.wait == WaitMode::Try && !self.may_be_busy && !self.may_be_denied
     }
 }
 
-/// The name under which an acquire is counted. Waits have their own, because their times say nothing of the node.
+/// Returns the value of the `call` label for metrics. Waiting acquires have their own, because their latency does not
+/// reflect the node's performance.
 pub(crate) fn acquire_call_label(message: &v1::AcquireRequest) -> &'static str {
     if message.wait_ms.is_some() { "acquire_wait" } else { "acquire" }
 }
 
-/// What came first for an acquire that may wait.
+/// The first thing to complete for a waiting acquire: its command or its wait.
 enum AcquireProgress {
     Outcome(Result<Outcome, SubmitError>),
     WaitEnd(WaitEnd),
 }
 
 impl CallHandler {
-    /// Checks a request to take locks. The caller has to submit what this returns.
+    /// Validates an acquire request. The caller must submit the result.
     ///
-    /// Dropping the guard before the answer is handed out gives the acquire up. There is one exception: an acquire with
-    /// a request id of its client that is a convert or under a session. It lives with that lease until the client
-    /// cancels it, because the client can come back for it (M28).
+    /// Dropping the guard before the response is delivered cancels the acquire. The exception is a conversion or an
+    /// acquire under a session that has a client-supplied request id. The client can retry such a request, so it lasts
+    /// as long as the existing lease unless the client cancels it (M28).
     pub(crate) fn validate_acquire(
         &self,
         mut message: v1::AcquireRequest,
@@ -122,9 +124,9 @@ impl CallHandler {
             (acquire, may_be_busy, may_be_denied, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
         };
         if !matches!(acquire.lease, LeaseRequest::Convert { .. }) {
-            // A convert adds no grant.
+            // A conversion does not add a grant, so it is exempt from these checks.
             self.check_can_grant(request)?;
-            // A later attempt may ask for the answer to an earlier one.
+            // A retry may only be fetching the result of an earlier attempt, so it skips the memory check.
             if acquire.attempt <= 1 {
                 self.memory.check()?;
             }
@@ -135,7 +137,8 @@ impl CallHandler {
         Ok(ValidatedAcquire { acquire, guard, may_be_busy, may_be_denied })
     }
 
-    /// Takes locks. Dropping the future, or its answer, gives up as [`Self::validate_acquire`] says.
+    /// Acquires locks. Dropping the future or its result cancels the acquire, as described for
+    /// [`Self::validate_acquire`].
     pub(crate) async fn acquire(
         &self,
         message: v1::AcquireRequest,
@@ -146,7 +149,7 @@ impl CallHandler {
         self.submit_acquire(validated, time, client).await
     }
 
-    /// Submits an acquire, and waits for its answer.
+    /// Submits a validated acquire and waits for the result.
     pub(crate) async fn submit_acquire(
         &self,
         validated: ValidatedAcquire,
@@ -180,14 +183,15 @@ impl CallHandler {
         self.response_for_outcome(outcome, guard, &client)
     }
 
-    /// Whether the locks are still held once this node has applied its own writes. The client may just have released
-    /// them through this node.
+    /// Returns whether the locks are still held after this node has applied its own writes. The client may have just
+    /// released them through this node.
     pub(super) async fn is_busy_after_own_writes(&self, acquire: &Acquire, time: CallTiming) -> bool {
         self.wait_for_own_writes(time).await;
         self.node.state().precheck_try_lock(acquire, LogTime(0)).is_some()
     }
 
-    /// Answers a try on a held lock without a log entry, where "held" is all that the log could say.
+    /// Denies a try-lock without a log entry if "held" is its only possible outcome. Returns `None` if it must be
+    /// submitted.
     pub(super) async fn precheck_try_lock(
         &self,
         acquire: &Acquire,
@@ -207,7 +211,7 @@ impl CallHandler {
         client: ClientContext,
         mut guard: CancelGuard,
     ) -> Result<GuardedResponse, CallError> {
-        // Before the command is submitted: this node may apply the grant before the outcome comes back.
+        // Register before submitting, because this node may apply the grant before the outcome arrives.
         let share = self.quotas.waits.try_acquire(self.quota_class(client.principal));
         let registered = share.and_then(|share| Ok((share, self.waits.register(acquire.request, acquire.attempt)?)));
         let (_share, mut wait) = match registered {
@@ -240,11 +244,11 @@ impl CallHandler {
                     Err(_) => return Err(disarm_if_retryable(guard, CallError::WaitTooLong)),
                 }
             }
-            // A leader went away before it answered. The command was sent again, and the wait has ended meanwhile.
+            // The command was resent after a leader failure, and the wait ended in the meantime.
             AcquireProgress::Outcome(Ok(Outcome::Ended(ended))) => waits::wait_end_from_outcome(ended),
             AcquireProgress::Outcome(outcome) => return self.response_for_outcome(outcome, guard, &client),
-            // The grant may belong to another send of the request. The node of that send gives the grant up, unless the
-            // log has this send too. So wait until it has.
+            // The grant may stem from a copy of this request sent through another node. That node may abandon the grant
+            // unless this copy is in the log too, so wait for its outcome.
             AcquireProgress::WaitEnd(end @ WaitEnd::Granted(_)) => match guard.wait_for_outcome().await {
                 None | Some(Ok(Outcome::Queued(_) | Outcome::Granted(_))) => end,
                 Some(outcome) => return self.response_for_outcome(outcome, guard, &client),
@@ -252,14 +256,14 @@ impl CallHandler {
             AcquireProgress::WaitEnd(end) => end,
         };
         if end == WaitEnd::Stopping && guard.has_generated_id() {
-            // The client will ask another node, under another id. Nothing else can cancel this wait.
+            // The client will retry on another node under a different request id, so this node has to cancel the wait.
             guard.cancel_now(&self.node).await;
             return Err(CallError::Stopping);
         }
         self.response_for_wait_end(end, &queue, guard, &client)
     }
 
-    /// The answer to a caller whose acquire had this outcome.
+    /// Converts the outcome of an acquire into its response.
     pub(crate) fn response_for_outcome(
         &self,
         outcome: Result<Outcome, SubmitError>,
@@ -280,7 +284,7 @@ impl CallHandler {
                 guard.disarm();
                 Err(rejection.into())
             }
-            // A try that was queued, or the outcome of another command. Dropping the guard gives up whatever it did.
+            // A queued try-lock, or the outcome of a different command. Dropping the guard undoes any effect.
             Ok(_) => Err(CallError::UnexpectedOutcome { command: "Acquire" }),
             Err(error @ SubmitError::OutcomeUnknown) => Err(disarm_if_retryable(guard, error.into())),
             Err(error) => {
@@ -304,13 +308,13 @@ impl CallHandler {
             }
             WaitEnd::Expired => Ok(unguarded_response(convert::wait_ended(self.queue_length(queue)), guard)),
             WaitEnd::Ended(ended) if ended.reason == LossReason::Cancelled => {
-                // It may have ended because its caller was revoked.
+                // The wait may have been canceled because its principal was revoked.
                 if let Err(revoked) = client.check_authenticated(&self.node.state()) {
                     guard.disarm();
                     return Err(revoked);
                 }
                 if guard.has_generated_id() {
-                    // The other nodes took this one for gone, and cancelled its waits (see `orphans`).
+                    // The leader considered this node down and canceled its waits (see `orphans`).
                     guard.disarm();
                     return Err(CallError::WaitDropped);
                 }
@@ -323,7 +327,7 @@ impl CallHandler {
             }
             WaitEnd::NoLeader if guard.has_generated_id() => Err(CallError::WaitDropped),
             WaitEnd::NoLeader => Err(disarm_if_retryable(guard, CallError::WaitLeaderLost)),
-            // The client asks another node, under the same request id.
+            // The client retries on another node with the same request id.
             WaitEnd::Stopping => {
                 guard.disarm();
                 Err(CallError::Stopping)
@@ -336,7 +340,7 @@ impl CallHandler {
         u32::try_from(length).unwrap_or(u32::MAX)
     }
 
-    /// Gives up a wait, or a grant.
+    /// Cancels an acquire, whether it is queued or already granted.
     pub(crate) async fn cancel_acquire(
         &self,
         message: v1::CancelAcquireRequest,
@@ -351,7 +355,8 @@ impl CallHandler {
             unless_renewed: false,
         };
         if client.principal.is_none() {
-            // The log takes a cancel without a name for one of a node.
+            // The state machine treats a cancel without a principal as issued by a node, so anonymous clients must be
+            // checked here.
             client.check_authenticated(&self.node.state())?;
         }
         let cancel = Operation::CancelAcquire(cancel);
@@ -363,7 +368,7 @@ impl CallHandler {
     }
 }
 
-/// The queue of the first lock of an acquire.
+/// Identifies the wait queue of an acquire's first lock.
 struct QueueKey {
     namespace: String,
     lock: String,
@@ -376,12 +381,14 @@ impl QueueKey {
     }
 }
 
-/// Whether an acquire is left alone when its call breaks off. Only this node can cancel one whose id it generated.
+/// Returns whether an acquire stays in effect when its call is aborted. One with a generated request id never does,
+/// because the client could not cancel it.
 fn survives_aborted_call(acquire: &Acquire, guard: &CancelGuard) -> bool {
     uses_existing_lease(acquire) && !guard.has_generated_id()
 }
 
-/// Whether a broken call cancels nothing: the client has a session, or the grant that it converts, to come back to.
+/// Returns whether the acquire uses the lease of a session or of the grant that it converts. That lease outlives the
+/// call.
 fn uses_existing_lease(acquire: &Acquire) -> bool {
     match acquire.lease {
         LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => false,
@@ -389,20 +396,20 @@ fn uses_existing_lease(acquire: &Acquire) -> bool {
     }
 }
 
-/// An answer that tells of a grant. The guard stays armed until the answer is handed out.
+/// Wraps a response that carries a grant. The guard stays armed until the response is delivered.
 fn guarded_response(response: v1::AcquireResponse, guard: CancelGuard) -> GuardedResponse {
     failpoint!("grant::answer::before", pass);
     GuardedResponse { response, guard: Some(guard) }
 }
 
-/// An answer after which nothing is left to cancel.
+/// Wraps a response that leaves nothing to cancel.
 fn unguarded_response(response: v1::AcquireResponse, guard: CancelGuard) -> GuardedResponse {
     guard.disarm();
     GuardedResponse { response, guard: None }
 }
 
-/// Leaves the acquire as it is, so that its client can ask again. Without a request id the client cannot: then dropping
-/// the guard cancels the acquire.
+/// Leaves the acquire in effect so that the client can retry it. If the request id was generated, the client cannot
+/// retry, and dropping the guard cancels the acquire.
 fn disarm_if_retryable(guard: CancelGuard, error: CallError) -> CallError {
     if !guard.has_generated_id() {
         guard.disarm();

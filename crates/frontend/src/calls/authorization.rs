@@ -1,4 +1,4 @@
-//! Whom the cluster knows, who may change it, and what the audit calls them.
+//! Authorization checks for calls, and the entry point for auditing administrative actions.
 
 use leasehold_state_machine::{DenialReason, Principal, Role};
 
@@ -7,24 +7,23 @@ use crate::auth::audit::{AuditAction, AuditGuard};
 use crate::auth::{ClientContext, is_known_principal};
 use crate::error::CallError;
 
-/// Stands for the whole cluster where a right is asked for by namespace. Only the pattern `*` covers it.
+/// The namespace to check for cluster-wide permissions. Only the pattern `*` matches it.
 pub(super) const WHOLE_CLUSTER: &str = "*";
 
 impl CallHandler {
-    /// Refuses a caller that has not proved the secret of the cluster, if there is one.
+    /// Requires the cluster secret, if one is configured.
     pub(super) fn check_operator(&self, client: &ClientContext) -> Result<(), CallError> {
         if self.options.security.is_some() { self.check_secret(client) } else { Ok(()) }
     }
 
-    /// Whether somebody has this token.
     pub(crate) async fn principal_exists(&self, principal: &Principal, time: CallTiming) -> bool {
         let exists = || is_known_principal(principal, &self.node.state());
-        // This node may not know yet that the token was granted.
+        // This node may not have applied the creation of the token yet.
         exists() || self.read_barrier(time).await.is_ok() && exists()
     }
 
-    /// Denies a client that lacks a role in a namespace. It catches up with the leader first if it would deny, because
-    /// this node may not have applied a recent grant of access.
+    /// Checks that a client has a role in a namespace. Catches up with the leader before denying, because this node may
+    /// not have applied a recent access grant.
     pub(super) async fn authorize(
         &self,
         client: &ClientContext,
@@ -39,7 +38,7 @@ impl CallHandler {
         client.check_role(&self.node.state(), required_role, namespace)
     }
 
-    /// Notes that somebody begins to change the cluster.
+    /// Starts the audit record of an administrative action.
     pub(super) fn begin_audit(&self, client: ClientContext, action: AuditAction) -> AuditGuard {
         let state = self.node.state();
         let name = client.principal.as_ref().map(|principal| state.principal_name(principal).to_owned());
@@ -50,7 +49,7 @@ impl CallHandler {
         AuditGuard::new(client, name, is_admin, action)
     }
 
-    /// Refuses a caller that has not proved the secret of the cluster.
+    /// Rejects a client that has not authenticated with the cluster secret.
     pub(super) fn check_secret(&self, client: &ClientContext) -> Result<(), CallError> {
         match client.principal {
             Some(Principal::Secret) => Ok(()),

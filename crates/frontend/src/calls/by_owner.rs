@@ -1,13 +1,12 @@
-//! Calls of clients that know locks by owner, and no tokens: those of Dapr and Redis (M61).
+//! Calls for Dapr and Redis clients, which identify grants by owner instead of by fencing token (M61).
 //!
-//! A call first reads the owner of the lock from the tables of this node, and compares it. Then one command names
-//! the token that was compared, or several tokens, all or nothing. An owner never changes under a token. So a command
-//! that finds the token current acts on exactly what was compared, however old the look was.
+//! A call first reads the lock's owner from the local state and compares it. It then submits one command with the token
+//! that it read, or with several tokens as an all-or-nothing command. The owner of a token never changes, so if the
+//! token is still current, the command acts on exactly the grant that was compared, however stale the read was.
 //!
-//! That is why a look before such a command needs no round to the leader, and an unlock costs as much as one by token.
-//! Where no command follows (the lock is not held, or held by another owner), the call looks again after a read
-//! barrier. If a token is no longer current, it looks again, too. A follower that has not applied its own writes yet
-//! waits for those first, which usually saves the barrier.
+//! That read therefore needs no round trip to the leader, and an unlock by owner costs the same as one by token. If no
+//! command follows (the lock is free or has another owner), or if a token is no longer current, the call reads again
+//! after a read barrier. A follower first waits until it has applied its own writes, which usually avoids the barrier.
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_state_machine::{
@@ -23,15 +22,15 @@ use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::validate;
 
-/// A call gives up after so many looks with a read barrier, because the lock goes from hand to hand.
+/// Maximum number of attempts with a read barrier before a call gives up on a lock that keeps changing hands.
 pub(super) const COMPARE_ATTEMPTS_MAX: usize = 16;
 
-/// What a command over compared tokens came to.
+/// The result of a command that is conditional on its tokens being current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CompareOutcome {
-    /// It acted on all of them.
+    /// The command was applied to all tokens.
     Applied,
-    /// It acted on none, because one of them is no longer current. Look again.
+    /// The command had no effect because a token is no longer current. Read again and retry.
     Conflict,
 }
 
@@ -45,22 +44,23 @@ pub(crate) enum NewTtl {
     Derived(u64),
 }
 
-/// What an unlock by owner came to.
+/// The result of an unlock by owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnlockOutcome {
-    /// The owner held the lock, and has released it.
+    /// The owner held the lock, and it is now released.
     Released,
     /// The lock is free.
     NotHeld,
-    /// Another owner holds it, or several do.
+    /// The lock is held by another owner, or has several holders.
     HeldByOther,
 }
 
 impl CallHandler {
-    /// The holders of these locks at one moment, by the tables of this node. Linearizable after [`Calls::read_barrier`].
+    /// Returns the holders of these locks from one consistent read of the local state. Linearizable after
+    /// [`CallHandler::read_barrier`].
     ///
-    /// `clock` is what the barrier returned. With it, the times left are those of that moment. The tables know only the
-    /// time of their last entry.
+    /// Pass the barrier's result as `clock` to get remaining TTLs as of that time. Otherwise they are relative to the
+    /// last applied entry.
     pub(crate) fn holder_summaries(
         &self,
         namespace: &str,
@@ -72,8 +72,8 @@ impl CallHandler {
         names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(passed)).collect()
     }
 
-    /// Makes the reads after it linearizable. Returns the leader's clock, if the leader told it. Gives up when the node
-    /// lags so far that it refuses calls: another node answers sooner.
+    /// Makes subsequent reads linearizable, and returns the leader's clock if the leader reported it. Fails if this
+    /// node lags so far that it rejects calls, because another node can respond sooner.
     pub(crate) async fn read_barrier(&self, time: CallTiming) -> Result<Option<LogTime>, CallError> {
         self.check_health()?;
         tokio::select! {
@@ -83,12 +83,12 @@ impl CallHandler {
         }
     }
 
-    /// Waits until this node has applied the writes that it has acknowledged. Reads after it are not linearizable.
+    /// Waits until this node has applied the writes that it has acknowledged. This does not make reads linearizable.
     pub(crate) async fn wait_for_own_writes(&self, time: CallTiming) {
         tokio::select! {
             biased;
             () = self.node.wait_for_own_writes(time.deadline()) => {}
-            // The next step of the call reports this.
+            // The next step of the call returns this error.
             _ = self.health.wait_until_rejecting() => {}
         }
     }
@@ -120,8 +120,8 @@ impl CallHandler {
         }
     }
 
-    /// Sets the time left of the leases of these grants to exactly `ttl`. Changes none if a grant is no longer
-    /// current, or was renewed since. A time below the least that a lease may have becomes that least.
+    /// Sets the remaining TTL of these grants' leases to exactly `ttl`. Changes nothing if any grant is no longer
+    /// current or has been renewed since it was read. A TTL below the minimum is raised to the minimum.
     pub(crate) async fn renew_if_current(
         &self,
         holders: &[&ExclusiveHolder],
@@ -137,7 +137,8 @@ impl CallHandler {
         let expected_renewal_counts = holders.iter().map(|held| held.renewal_count).collect();
         let renewed =
             match (self.renew_conditionally(client, renew(), expected_renewal_counts, time.deadline()).await?, ttl) {
-                // Never `Changed`: the caller would evaluate its script again, although the first result may be applied.
+                // Never return `Conflict` here: the Redis API would rerun its script although the first result may have
+                // been applied.
                 (SubmitOutcome::Ambiguous(_), NewTtl::Fixed(_)) => {
                     let renewed = Box::pin(self.retry_renewal(&renew(), time, client)).await?;
                     if renewed.iter().any(|result| matches!(result, RenewOutcome::Gone { .. })) {
@@ -153,8 +154,8 @@ impl CallHandler {
         for result in &renewed {
             if let RenewOutcome::TtlOutOfRange { min_ms, max_ms } = result {
                 if ttl_ms < *min_ms {
-                    // Such a client is nearly done with the lock. A refusal would keep the lock until its lease runs
-                    // out.
+                    // The client is almost done with the lock. Rejecting the renewal would leave the lock held for the
+                    // rest of its old TTL.
                     let min_ttl = match ttl {
                         NewTtl::Fixed(_) => NewTtl::Fixed(*min_ms),
                         NewTtl::Derived(_) => NewTtl::Derived(*min_ms),
@@ -169,7 +170,7 @@ impl CallHandler {
         Ok(if done { CompareOutcome::Applied } else { CompareOutcome::Conflict })
     }
 
-    /// Releases a lock if `owner` holds it alone.
+    /// Releases a lock if `owner` is its only holder.
     pub(crate) async fn unlock_by_owner(
         &self,
         namespace: &str,
@@ -181,7 +182,8 @@ impl CallHandler {
         self.check_health()?;
         validate::lock_name("name", name)?;
         if client.principal.is_some() {
-            // Before the owner is compared: a right guess would be denied in other words than a wrong one.
+            // Authorize before comparing the owner. Otherwise the error would reveal whether a guessed owner is
+            // correct.
             self.authorize(&client, Role::Read, namespace, time).await.map_err(|error| error.with_lock(Some(name)))?;
         }
         let names = [name.to_owned()];
@@ -196,8 +198,8 @@ impl CallHandler {
             }
             let outcome = match self.holder_summaries(namespace, &names, None).pop() {
                 Some(HolderSummary::Exclusive(holder)) if holder.owner == owner => {
-                    // If the client has gone, its connection drops this call now. Otherwise this would release a lock
-                    // that the client took elsewhere when it had given up here.
+                    // Yield so that the connection can drop this call if the client has disconnected. Otherwise the
+                    // call could release a lock that the client has since reacquired through another node.
                     tokio::task::yield_now().await;
                     let held = vec![HeldLock { name: name.to_owned(), token: holder.token }];
                     match self.release_if_current(namespace, held, time, client).await? {
@@ -209,7 +211,8 @@ impl CallHandler {
                 Some(HolderSummary::Free | HolderSummary::Delayed { .. }) | None => UnlockOutcome::NotHeld,
             };
             if attempt > 0 {
-                // What its caller holds, the command lets it release. All else is told to those who may know it.
+                // A release is authorized when it is applied. The other outcomes reveal the state of the lock, so they
+                // require read access.
                 client.check_role(&self.node.state(), Role::Read, namespace)?;
                 return Ok(outcome);
             }

@@ -1,4 +1,4 @@
-//! Counts and times one call, and writes a denied one to the audit log.
+//! Records the result and latency of a call, and writes denied calls to the audit log.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::auth::ClientContext;
 use crate::error::{CallError, status};
 use crate::metrics::{self, Api};
 
-/// A call that began. If it is dropped before its end, it counts as given up by its caller.
+/// A call in progress. If it is dropped before it finishes, the call is counted as `given_up`.
 pub(crate) struct CallTimer {
     api: Api,
     call: &'static str,
@@ -26,18 +26,18 @@ impl CallTimer {
         Self { api, call, started_at, is_recorded: false }
     }
 
-    /// Counts the call with its result, which must be one of a few words: `ok`, `held`, `refused`, …
+    /// Records the call with a result label, which must come from a small fixed set such as `ok`, `held` and `refused`.
     pub(crate) fn finish_with_label(mut self, result: &'static str) {
         self.record(result);
     }
 
-    /// Counts the call as failed, with the reason of its error. A caller without the right to it is noted.
+    /// Records the call under the reason of its error, and writes an audit line if it was denied.
     pub(crate) fn fail(self, client: &ClientContext, error: &CallError) {
         client.audit_if_denied(error, self.call);
         self.finish_with_label(status::reason(error));
     }
 
-    /// Counts the call as done or failed.
+    /// Records the call as successful or failed, depending on `result`.
     pub(crate) fn finish<T>(self, client: &ClientContext, result: &Result<T, CallError>) {
         match result {
             Ok(_) => self.finish_with_label("ok"),

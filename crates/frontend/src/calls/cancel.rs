@@ -1,18 +1,19 @@
-//! What a node does about an acquire whose call broke off: it cancels in the background, until it has an answer.
+//! Cancels acquires whose calls were aborted. A background task retries each cancel until it has an outcome.
 //!
-//! **A request id of the client.** The client may send one request through several nodes, take the first answer and
-//! drop the other calls. So a node first learns what its own send came to. Then it submits [`AbandonAcquire`], which
-//! `apply` carries out only if no other send of the request was applied and the grant was not renewed (M27). What is
-//! left ends by its time. The node tries for a bounded time, because the client can cancel by itself.
+//! **Client-supplied request ids.** A client may send one request through several nodes, use the first response, and
+//! drop the other calls. A node therefore first waits for the outcome of its own copy. It then submits
+//! [`AbandonAcquire`], which takes effect only if no other copy of the request was applied and the grant was not
+//! renewed (M27). Anything that remains eventually expires. The node retries only for a limited time, because the
+//! client can cancel the acquire itself.
 //!
-//! The tables note second sends from format level 3 on (`LEVEL_RESEND_TRACKING`). Below it, a node takes such a call out of the
-//! queue and undoes no grant.
+//! The state machine tracks resent requests starting at format level 3 (`LEVEL_RESEND_TRACKING`). Below that level, a node
+//! removes the request from the queue but never undoes a grant.
 //!
-//! **An id that the node generated.** Nothing else can cancel its acquire or ask for it again. The acquire may lie in a
-//! log that is not committed before a majority is back, however late. So its cancel is repeated as long as the node
-//! runs, and only the number of such cancels is bounded. The cancel spares a grant whose lease was renewed since
-//! (`unless_renewed`): a Redis client that got no answer finds its value in the lock through another connection,
-//! extends the lock, and counts on it.
+//! **Generated request ids.** The client can neither cancel nor retry such an acquire. The acquire may be in an
+//! uncommitted entry that commits whenever quorum is restored, however late. Its cancel is therefore retried for as
+//! long as the node runs, and only the number of such cancels is limited. The cancel skips a grant whose lease has
+//! since been renewed (`unless_renewed`): a Redis client that got no reply may find its value in the lock over another
+//! connection, extend the lock, and rely on it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -33,47 +34,49 @@ use tracing::warn;
 use super::generated_ids::GeneratedId;
 use super::submit::Submit;
 
-/// Cancels that wait to be sent. Further ones are dropped, and the wait's deadline or the lease does their work.
+/// Maximum number of queued cancels. Further ones are dropped, and their waits or leases are left to expire.
 const QUEUED_MAX: usize = 65_536;
-/// Cancels that are on their way at once.
+/// Maximum number of concurrent cancels.
 const IN_FLIGHT_MAX: usize = 1_024;
-/// How long a cancel may hold up a node that is stopping.
+/// Maximum time that a cancel may delay shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause before a cancel is sent again for the first time. Each further pause is twice as long.
+/// Delay before the first retry of a cancel. It doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest pause. An unanswered cancel may lie in the log already, and takes effect once the log goes on.
+/// Maximum delay between retries. A cancel without an outcome may already be in the log, and takes effect once entries
+/// are committed again.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// Where broken calls leave their cancel. Cheap to clone.
+/// Queue of cancels for aborted calls. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct CancelQueue(mpsc::Sender<CancelJob>);
 
-/// What to do for one broken call.
+/// The cleanup for one aborted call.
 #[derive(Debug)]
 struct CancelJob {
     request: RequestId,
     attempt: Attempt,
-    /// The format level when the call came.
+    /// The cluster's format level when the call arrived.
     level: u32,
-    /// Keeps the id unanswered until the cancel is through: below the client's mark, the cancel would be refused (M19).
+    /// Keeps the id outstanding until the cancel completes. Below the low-water mark, the cancel would be rejected
+    /// (M19).
     generated: Option<GeneratedId>,
-    /// What this node's send of a client's own id came to.
+    /// The state of this node's copy of a request with a client-supplied id.
     send_state: SendState,
 }
 
 #[derive(Debug)]
 enum SendState {
-    /// There is nothing to give up, as far as this node can tell.
+    /// As far as this node can determine, there is nothing to cancel.
     NoEffect,
-    /// The acquire was submitted, and has no outcome yet.
+    /// The acquire was submitted but has no outcome yet.
     Pending(Submission),
-    /// The request waits or holds by this send.
+    /// This copy of the request was queued or granted.
     Effective,
 }
 
 type SubmitResult = Result<Outcome, SubmitError>;
 
-/// An acquire on its way through the log.
+/// The pending outcome of a submitted acquire.
 struct Submission(Pin<Box<dyn Future<Output = SubmitResult> + Send>>);
 
 impl fmt::Debug for Submission {
@@ -92,28 +95,28 @@ impl CancelJob {
         self.send_state = if has_effect { SendState::Effective } else { SendState::NoEffect };
     }
 
-    /// Whether the log knows that no other send told the client of the grant. Below that level, a grant ends with its
-    /// lease.
+    /// Returns whether the state machine can verify that no other copy of the request reported the grant to the client.
+    /// Below that format level, the grant is left to expire.
     fn can_release_grants(&self) -> bool {
         self.level >= LEVEL_RESEND_TRACKING
     }
 
-    /// The command that gives the acquire up, if there is anything to give up.
+    /// Returns the command that cancels the acquire, or `None` if there is nothing to cancel.
     fn cancel_operation(&self) -> Option<Operation> {
         let Self { request, attempt, .. } = *self;
         let needs_cancel = self.generated.is_some() || matches!(self.send_state, SendState::Effective);
         needs_cancel.then_some(if self.generated.is_none() && self.level >= LEVEL_RESEND_TRACKING {
             Operation::AbandonAcquire(AbandonAcquire { request, attempt })
         } else {
-            // A client without an answer may have found its lock by the owner since, and renewed it.
+            // A client that got no response may have since found its lock by owner and renewed it.
             Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: true })
         })
     }
 }
 
 impl CancelQueue {
-    /// Starts the task that sends them. Each attempt takes at most `round`. All attempts for a client's own id take at
-    /// most `total` together.
+    /// Starts the background task that submits cancels. `attempt_timeout` limits each attempt, and `total_timeout`
+    /// limits all attempts for a client-supplied id.
     pub(crate) fn start<S: Submit>(
         node: S,
         attempt_timeout: Duration,
@@ -125,8 +128,8 @@ impl CancelQueue {
         Self(sender)
     }
 
-    /// A guard for an acquire, in a cluster of this format level. A cluster that is not founded has no level yet, and
-    /// the caller passes the highest. If that turns out to be too high, nothing is given up.
+    /// Creates a guard for an acquire. `level` is the cluster's format level. Before bootstrap there is none, and the
+    /// caller passes the highest level. If that turns out to be too high, nothing is canceled.
     pub(crate) fn guard(
         &self,
         request: RequestId,
@@ -139,12 +142,12 @@ impl CancelQueue {
     }
 }
 
-/// Gives up an acquire when it is dropped. Call [`CancelGuard::disarm`] once the answer is handed out, or if there is
-/// nothing to give up.
+/// Cancels an acquire when dropped. Call [`CancelGuard::disarm`] once the response is delivered, or if there is nothing
+/// to cancel.
 #[derive(Debug)]
 pub(crate) struct CancelGuard {
     queue: CancelQueue,
-    /// Always there until the drop.
+    /// `Some` until the guard is consumed or dropped.
     job: Option<CancelJob>,
     armed: bool,
 }
@@ -154,12 +157,13 @@ impl CancelGuard {
         self.armed = false;
     }
 
-    /// Sets whether dropping the guard gives the acquire up.
+    /// Sets whether dropping the guard cancels the acquire.
     pub(crate) fn set_armed(&mut self, armed: bool) {
         self.armed = armed;
     }
 
-    /// Submits the acquire and waits for its outcome. If the call breaks off meanwhile, the background goes on waiting.
+    /// Submits the acquire and waits for its outcome. If the call is aborted first, the background task continues the
+    /// wait.
     pub(crate) async fn submit<S: Submit>(
         &mut self,
         node: &S,
@@ -177,7 +181,8 @@ impl CancelGuard {
         self.wait_for_outcome().await.expect("it was submitted just now")
     }
 
-    /// Goes on waiting for the outcome of [`Self::submit`], if that call was dropped before there was one.
+    /// Resumes waiting for the outcome of [`Self::submit`] if that future was dropped early. Returns `None` if no
+    /// submission is pending.
     pub(crate) async fn wait_for_outcome(&mut self) -> Option<SubmitResult> {
         let job = self.job.as_mut()?;
         let SendState::Pending(Submission(result)) = &mut job.send_state else { return None };
@@ -186,23 +191,23 @@ impl CancelGuard {
         Some(result)
     }
 
-    /// Notes that the wait has ended with a grant.
+    /// Records that the wait ended with a grant.
     pub(crate) fn record_grant(&mut self) {
         if let Some(job) = self.job.as_mut().filter(|job| !job.can_release_grants()) {
             job.send_state = SendState::NoEffect;
         }
     }
 
-    /// Notes the outcome of an acquire that was not submitted by this guard.
+    /// Records the outcome of an acquire that was not submitted through this guard.
     pub(crate) fn record_outcome(&mut self, result: &SubmitResult) {
         self.job.iter_mut().for_each(|job| job.record_outcome(result));
     }
 
-    /// Cancels now, on a node that is stopping: the background task ends with the node.
+    /// Cancels the acquire immediately. Used during shutdown, because the background task ends with the node.
     pub(crate) async fn cancel_now<S: Submit>(mut self, node: &S) {
         self.armed = false;
         let Some(job) = self.job.take() else { return };
-        // On a task of its own, because the client may drop this call at any moment.
+        // Use a separate task, because the client may drop this call at any time.
         let sent = runtime::spawn(tokio::time::timeout(
             SHUTDOWN_TIMEOUT,
             cancel(node.clone(), job, SHUTDOWN_TIMEOUT, SHUTDOWN_TIMEOUT),
@@ -210,7 +215,7 @@ impl CancelGuard {
         let _result = sent.await;
     }
 
-    /// Whether the node generated the request id. Then the client cannot ask again.
+    /// Returns whether the node generated the request id, in which case the client cannot retry the request.
     pub(crate) fn has_generated_id(&self) -> bool {
         self.job.as_ref().is_some_and(|job| job.generated.is_some())
     }
@@ -223,7 +228,7 @@ impl Drop for CancelGuard {
             return;
         }
         match self.queue.0.try_send(job) {
-            // Closed: the node is stopping, and its clients ask another one.
+            // A closed queue means that the node is shutting down, and its clients will retry on another node.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             Err(mpsc::error::TrySendError::Full(job)) => {
                 warn!(request = %job.request, limit = QUEUED_MAX, "cancellation queue is full: dropped a cancellation");
@@ -266,7 +271,8 @@ async fn cancel<S: Submit>(node: S, mut job: CancelJob, attempt_timeout: Duratio
         let deadline = final_deadline.map_or(deadline, |final_deadline| final_deadline.min(deadline));
         let server_delay = match node.submit(None, operation.clone(), deadline).await {
             Ok(_) | Err(SubmitError::Stopping) => return,
-            // Impossible: a cancel is small, needs no permission (M94), and has the level that the cluster had.
+            // These cannot occur: a cancel is small, needs no permission (M94), and uses a format level that the
+            // cluster had already reached.
             Err(SubmitError::TooLarge { .. } | SubmitError::Denied(_) | SubmitError::LevelTooLow { .. }) => return,
             Err(SubmitError::NoLeader { retry_after, .. }) => retry_after,
             Err(

@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use super::super::generated_ids::RequestIdGenerator;
 use super::*;
 
-/// Fails as often as `failures` says, then answers, and passes on what it was sent. A tick stands for an acquire, which
-/// is answered once `outcome` is there.
+/// A fake node that forwards each operation to `sent`, and fails `failures` times before it succeeds. A tick stands in
+/// for an acquire, and completes once `outcome` is set.
 #[derive(Clone)]
 struct FlakyNode {
     failures: Arc<Mutex<u32>>,
@@ -45,7 +45,7 @@ struct CancelFixture {
     sent: mpsc::UnboundedReceiver<Operation>,
 }
 
-/// What is sent next. None: nothing more will be sent.
+/// Returns the next submitted operation, or `None` if there will be no more.
 async fn next_sent(sent: &mut mpsc::UnboundedReceiver<Operation>) -> Option<Operation> {
     tokio::time::timeout(Duration::from_secs(20), sent.recv()).await.expect("a cancel, or the end, in time")
 }
@@ -66,7 +66,7 @@ fn fixture_with_timeout(total: Duration, failures: u32) -> CancelFixture {
 }
 
 impl CancelFixture {
-    /// All that is sent for a call that breaks off after this outcome.
+    /// Aborts a call after `outcome`, and returns all operations that are submitted as a result.
     async fn abort_after_outcome(mut self, attempt: Attempt, level: u32, outcome: Outcome) -> Vec<Operation> {
         let mut guard = self.cancels.guard(REQUEST, attempt, level, None);
         guard.record_outcome(&Ok(outcome));
@@ -118,7 +118,8 @@ async fn abandon_is_retried_until_it_succeeds() {
     );
 }
 
-/// Below the level, the log does not tell which send made a grant. What another node told the client must stay true.
+/// Below that level, the state machine does not track which copy of a request produced a grant. A grant that another
+/// node reported to the client must stay valid.
 #[tokio::test]
 async fn without_resend_tracking_wait_is_canceled_but_grant_is_kept() {
     assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_WITHOUT_RESEND_TRACKING, granted()).await, []);
@@ -148,7 +149,7 @@ async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
     assert_eq!(bench.drain_sent().await, [], "the answer was handed out");
 }
 
-/// Here the time for all attempts is over before the first one fails.
+/// The total timeout is zero, so it has expired by the time the first attempt fails.
 #[tokio::test]
 async fn cancel_timeout_applies_to_client_ids_but_not_generated_ids() {
     let sent = fixture_with_timeout(Duration::ZERO, 1).abort_after_outcome(1, LEVEL_RESEND_TRACKING, granted()).await;

@@ -1,4 +1,4 @@
-//! Calls about the cluster as a whole.
+//! Cluster status and administration calls.
 
 use std::time::Duration;
 
@@ -15,31 +15,31 @@ use crate::auth::audit::AuditAction;
 use crate::convert;
 use crate::error::CallError;
 
-/// The longest wait for a node that has moved.
 const ADDRESS_CHANGE_WAIT_MAX: Duration = Duration::from_secs(60);
-/// When a node has moved, the clients that wait for that are answered within this time, and not all in one moment.
+/// Responses to clients that wait for an address change are spread over this period, so that they are not all sent at
+/// the same time.
 const ADDRESS_CHANGE_JITTER: Duration = Duration::from_millis(500);
-/// The most addresses that are echoed to a client without a valid token. No cluster has more nodes.
+/// Maximum number of addresses echoed to a client without a valid token. No cluster has more nodes than this.
 const ECHOED_ADDRESSES_MAX: usize = 64;
 
 impl CallHandler {
-    /// What the members say of themselves. It never fails: it leaves out what this node does not know.
+    /// Collects the status of all members. Never fails: unavailable information is omitted.
     pub(crate) async fn cluster_status(&self) -> v1::StatusResponse {
         convert::cluster_status(self.node.status().await)
     }
 
-    /// Denies the full status to a client without a valid token, once tokens are required. The state of this node
-    /// decides, so that the status is available without a quorum.
+    /// Denies the full status to a client without a valid token if tokens are required. The check uses the local state,
+    /// so that the status is available without a quorum.
     pub(crate) fn authorize_status(&self, client: &ClientContext) -> Result<(), CallError> {
         let state = self.node.state();
         if state.is_token_required() { client.check_authenticated(&state) } else { Ok(()) }
     }
 
-    /// The status for a client without a valid token: whether this node serves, and for which cluster. It asks no other
-    /// node.
+    /// Returns the status for a client without a valid token: this node's readiness and its cluster. Does not contact
+    /// other nodes.
     ///
-    /// The only addresses in it are those that the client sent. A client replaces the nodes that it has discovered with
-    /// this list, and must not lose them while its token is being rotated.
+    /// The response contains only addresses that the client sent. A client replaces its discovered nodes with this
+    /// list, and must not lose them while its token is being rotated.
     pub(crate) fn public_status(&self, known_addresses: Vec<String>) -> v1::StatusResponse {
         let (cluster, level) = {
             let state = self.node.state();
@@ -60,14 +60,14 @@ impl CallHandler {
         }
     }
 
-    /// Waits until a node has an address that the client does not know, for as long as the client wants.
+    /// Waits up to `wait_ms` until some node has an address that is not in the request's `known_addresses`.
     pub(crate) async fn wait_for_address_change(&self, request: &v1::StatusRequest) {
         let wait =
             Duration::from_millis(request.wait_ms.into()).min(ADDRESS_CHANGE_WAIT_MAX).min(self.options.call_max);
         let is_new = |address: &String| !request.known_addresses.contains(address);
         let mut address_changes = self.node.address_changes();
         let changed = async {
-            // The members are asked only if this node has heard of something new: many clients wait.
+            // Many clients wait here, so query the members only if this node has seen a new address.
             while !(self.node.client_addresses().iter().any(is_new)
                 && self.cluster_status().await.nodes.iter().any(|node| is_new(&node.address)))
             {
@@ -77,11 +77,11 @@ impl CallHandler {
                 tokio::time::sleep(ADDRESS_CHANGE_JITTER.mul_f64(random::rng().random())).await;
             }
         };
-        // A node that has not moved by then is no failure.
+        // A timeout is not an error.
         let _result = tokio::time::timeout(wait, changed).await;
     }
 
-    /// Raises the format level, if all members can follow.
+    /// Raises the format level if all members support the new one.
     pub(crate) async fn raise_level(
         &self,
         message: v1::RaiseLevelRequest,
@@ -100,7 +100,6 @@ impl CallHandler {
         raised
     }
 
-    /// Makes another node the leader.
     pub(crate) async fn transfer_leader(
         &self,
         message: v1::TransferLeaderRequest,
@@ -119,7 +118,7 @@ impl CallHandler {
         Ok(v1::TransferLeaderResponse { leader: transferred.leader, leader_before: transferred.previous })
     }
 
-    /// What is to be saved of the cluster. It tells of all callers, so only an admin of everything gets it.
+    /// Returns a backup of the cluster. It includes all principals, so it requires the `admin` role in all namespaces.
     pub(crate) async fn backup(
         &self,
         time: CallTiming,
@@ -131,7 +130,6 @@ impl CallHandler {
         Ok(v1::BackupResponse { text: backup.to_text() })
     }
 
-    /// Removes a node from the cluster.
     pub(crate) async fn remove_node(
         &self,
         message: v1::RemoveNodeRequest,

@@ -1,4 +1,4 @@
-//! Locks that somebody waits for, the longest wait first.
+//! Lists contended locks, longest wait first.
 
 use std::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use crate::error::CallError;
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// A page of the contended locks of one namespace, or of all that the client may read.
+    /// Returns a page of the contended locks in one namespace, or in all namespaces that the client may read.
     pub(super) async fn list_contended(
         &self,
         message: v1::ListRequest,
@@ -38,7 +38,7 @@ impl CallHandler {
                 let views = readable.filter_map(|lock| state.lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
                 (views.collect::<Vec<_>>(), elapsed_ms(&state, clock), applied_index(&state))
             };
-            // The last waiter may have gone since.
+            // The last waiter may have left since the scan.
             let contended = views.into_iter().filter(|view| view.waiter_count > 0);
             page.fill(contended.map(|view| convert::lock(view.advanced_by(passed), revision)), !rest.is_empty());
             remaining = rest;
@@ -58,7 +58,7 @@ impl CallHandler {
         })
     }
 
-    /// The first `most` of the locks after `after`.
+    /// Returns up to `limit` contended locks that follow `after`, longest wait first.
     async fn longest_contended(
         &self,
         scope: ListScope<'_>,
@@ -67,7 +67,7 @@ impl CallHandler {
         limit: usize,
     ) -> Result<Vec<ContendedLock>, CallError> {
         let mut longest = Vec::new();
-        // Once the page is full, a later waiter cannot get into it.
+        // Once `limit` locks have been found, locks whose first waiter arrived later can be skipped.
         let mut waiter_max = u64::MAX;
         for chunk_index in 0.. {
             let found = {
@@ -98,7 +98,7 @@ impl CallHandler {
 #[derive(Clone, Copy)]
 struct ListScope<'a> {
     client: ClientContext,
-    /// None: all that the client may read.
+    /// `None` covers all namespaces that the client may read.
     only_namespace: Option<&'a str>,
 }
 
@@ -116,9 +116,10 @@ impl ListScope<'_> {
     }
 }
 
-/// Leaves each lock once, and no more than `most`.
+/// Removes duplicate locks, sorts the rest, and keeps the first `limit`.
 fn dedup_and_truncate(found: &mut Vec<ContendedLock>, limit: usize) {
-    // While the tables are read in parts, a waiter can go. Then the next one counts, which has a greater number.
+    // The state is scanned in chunks, and a waiter can leave in between. If a lock is found twice, keep the later
+    // waiter, which has the higher number.
     found.sort_unstable_by(|one, other| {
         (&one.namespace, &one.name, Reverse(one.oldest_waiter)).cmp(&(
             &other.namespace,
@@ -131,15 +132,15 @@ fn dedup_and_truncate(found: &mut Vec<ContendedLock>, limit: usize) {
     found.truncate(limit);
 }
 
-/// Says that a token is of this list, and not of that by name.
+/// Distinguishes page tokens of this listing from those of the listing by name.
 const PAGE_TOKEN_PREFIX: &str = "w";
 
-/// The token of the page after this lock.
+/// Returns the token for the page that follows `last`.
 fn encode_page_token(last: &ContendedLock) -> String {
     format!("{PAGE_TOKEN_PREFIX}{}", pages::encode_token(&format!("{} {}", last.oldest_waiter, last.name)))
 }
 
-/// The last lock of the page before. None: the first page is asked for.
+/// Returns the last lock of the previous page, or `None` if the token is empty.
 fn decode_page_token(token: &str) -> Result<Option<ContendedLock>, CallError> {
     if token.is_empty() {
         return Ok(None);

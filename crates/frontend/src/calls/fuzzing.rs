@@ -1,4 +1,4 @@
-//! For fuzz targets: the texts that calls read.
+//! Fuzzing entry points for the string parsers that calls use.
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
@@ -10,14 +10,14 @@ pub(crate) fn decode_page_token(token: &str) -> Result<Option<String>, CallError
     pages::decode_token(token)
 }
 
-/// Reads a page token. One that is taken must be the token of its name.
+/// Decodes a page token, and asserts that a valid one round-trips.
 pub(crate) fn check_page_token(token: &str) -> bool {
     let Ok(Some(name)) = pages::decode_token(token) else { return false };
     assert_eq!(pages::encode_token(&name), token.to_ascii_lowercase());
     true
 }
 
-/// Reads a time-out as gRPC sends it.
+/// Parses a `grpc-timeout` value, and asserts that the resulting deadlines are consistent.
 pub(crate) fn check_grpc_timeout(text: &str) -> bool {
     let Ok(value) = MetadataValue::<Ascii>::try_from(text) else { return false };
     let mut metadata = MetadataMap::new();

@@ -1,4 +1,4 @@
-//! Request ids for callers that bring none.
+//! Generates request ids for clients that do not supply one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 
 use crate::validate::id_ranges;
 
-/// Generates ids. The node acts as a client instance: it has a random id, a counter, and counters that are unanswered.
+/// Generates request ids the way a client instance does: from a random client id and a counter, while tracking the
+/// outstanding counters.
 #[derive(Debug)]
 pub(crate) struct RequestIdGenerator {
     client_id: u64,
@@ -21,7 +22,7 @@ struct Counters {
     outstanding: BTreeSet<u64>,
 }
 
-/// A generated id. It counts as unanswered until this is dropped: after the answer, or after the cancel.
+/// A generated request id. It is outstanding until dropped, which happens after the response or the cancel.
 #[derive(Debug)]
 pub(crate) struct GeneratedId {
     generator: Arc<RequestIdGenerator>,
@@ -30,7 +31,7 @@ pub(crate) struct GeneratedId {
 }
 
 impl RequestIdGenerator {
-    /// `random` tells this process of the node from earlier ones.
+    /// `random` distinguishes this process from earlier processes of the same node.
     pub(crate) fn new(node: u64, random: u32) -> Arc<Self> {
         Arc::new(Self { client_id: id_ranges::node_client_id(node, random), counters: Mutex::default() })
     }
@@ -54,7 +55,7 @@ impl GeneratedId {
         RequestId { client: self.generator.client_id, counter: self.counter }
     }
 
-    /// As it was when this id was generated. It only grows.
+    /// Returns the low-water mark at the time this id was generated. The mark never decreases.
     pub(crate) fn lowest_unanswered(&self) -> u64 {
         self.lowest_unanswered
     }

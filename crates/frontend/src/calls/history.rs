@@ -10,7 +10,7 @@ use crate::error::CallError;
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// The current and recent holders of a lock. Linearizable.
+    /// Returns the current and recent holders of a lock. Linearizable.
     pub(crate) async fn history(
         &self,
         message: v1::HistoryRequest,
@@ -30,7 +30,7 @@ impl CallHandler {
                 applied_index(&state),
             )
         };
-        // An entry becomes visible in the state just before its events reach the hub.
+        // An entry becomes visible in the state just before its events reach the hub, so wait until the hub has them.
         self.node.applied().wait_for(|applied| *applied >= read_index).await.map_err(|_| CallError::Stopping)?;
         Ok(self.hub.history(&lock, read_index, limit).await)
     }

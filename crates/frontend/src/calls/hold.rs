@@ -1,7 +1,8 @@
-//! Holds: one call that a client repeats to take locks, keep them, and hear of their loss (RULES.md, M95 to M98).
+//! Holds: a single call that a client repeats to acquire locks, renew them, and detect their loss (RULES.md, M95 to
+//! M98).
 //!
-//! Each send is one command. A call that is to last longer waits on this node for news of the hold, and counts no
-//! renewal but that of its own command. So a node that is behind tells no time that the client does not have.
+//! Each request is one command. A long poll then waits on this node for an update on the hold, and counts only the
+//! renewal made by its own command. A lagging node therefore never reports more TTL than the client has.
 
 use std::time::Duration;
 
@@ -22,23 +23,22 @@ use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::{convert, validate};
 
-/// An answer takes at most so long, so that proxies do not take the connection for dead.
+/// Maximum duration of a long poll, so that proxies do not consider the connection dead.
 const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
-/// What a client has to leave of each time that a node tells, in thousandths, because clocks differ. It is left out of
-/// what clients of holds are told.
+/// Margin for clock drift, in thousandths. Clients must subtract it from every TTL, but for holds the node does that
+/// for them.
 const DRIFT_MARGIN_PER_MILLE: u64 = 2;
 
-/// A valid hold request.
 pub(crate) struct ValidatedHold {
     hold: Hold,
     ttl_ms: u64,
     /// How long the response may wait for a grant or a loss.
     poll_timeout: Duration,
-    /// A try-lock on a lock that this node sees as held.
+    /// Whether this is a try-lock on a lock that is held according to the local state.
     may_be_busy: bool,
 }
 
-/// What the response to a submitted hold needs from its request.
+/// The parts of a hold request that are needed to build its response.
 pub(crate) struct PendingHold {
     namespace: String,
     names: Vec<String>,
@@ -47,7 +47,8 @@ pub(crate) struct PendingHold {
 }
 
 impl ValidatedHold {
-    /// Whether [`Self::into_command`] and [`Calls::hold_state`] can take the place of [`Calls::run_hold`].
+    /// Returns whether [`Self::into_command`] and [`CallHandler::hold_state`] can be used instead of
+    /// [`CallHandler::run_hold`].
     pub(crate) fn is_single_command(&self) -> bool {
         self.poll_timeout.is_zero() && !self.may_be_busy
     }
@@ -70,7 +71,7 @@ impl PendingHold {
 }
 
 impl CallHandler {
-    /// Takes locks, or keeps them.
+    /// Acquires or renews the locks of a hold.
     pub(crate) async fn hold(
         &self,
         message: v1::HoldRequest,
@@ -126,7 +127,7 @@ impl CallHandler {
         self.hold_state(&pending, submitted, &client)
     }
 
-    /// Answers a try on a held lock without a log entry, where "held" is all that the log could say (M23).
+    /// Denies a try-lock without a log entry if "held" is its only possible outcome (M23).
     async fn deny_if_busy(
         &self,
         hold: &Hold,
@@ -149,7 +150,7 @@ impl CallHandler {
     ) -> Result<State, CallError> {
         let ValidatedHold { ref hold, ttl_ms, poll_timeout, .. } = validated;
         let (request, is_renewal) = (hold.acquire.request, hold.token.is_some());
-        // Before the command is submitted, because this node may apply the grant before the outcome comes back.
+        // Subscribe before submitting, because this node may apply the grant before the outcome arrives.
         let waiting = if is_renewal {
             None
         } else {
@@ -163,19 +164,19 @@ impl CallHandler {
         match (self.node.submit_as(client.principal, operation, time.deadline()).await, waiting) {
             (Ok(SubmitOutcome::Certain(Outcome::Granted(granted))), None) => {
                 let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
-                // From here on nothing is missed, and what came before stands in the tables.
+                // The subscription covers later updates, and the state covers earlier ones.
                 let view = self.node.state().request(request);
                 if let RequestView::Ended { ended, .. } = view {
                     return Ok(self.lost_state_with_note(ended, namespace, names));
                 }
                 let held = held_state(&granted, names, granted.left_ms);
-                // The renewal is committed. If the call cannot wait (`waits_max`, or shutdown), it returns at once.
+                // The renewal is committed. If the call cannot wait (`waits_max` or shutdown), respond immediately.
                 let Ok(subscription) = subscription else { return Ok(held) };
                 Ok(wait_for_loss(subscription, poll_deadline, held).await)
             }
             (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
                 Ok(match timeout_at(poll_deadline, subscription.wait_for_update()).await {
-                    // The lease lasts as long as the queue position, which this request extended by the whole TTL.
+                    // The lease lasts as long as the queue position, which this request extended by the full TTL.
                     Ok(HoldUpdate::Granted(granted, at))
                         if ttl_ms <= *queue_ttl_ms && at.plus_ms(granted.left_ms) >= queued.deadline =>
                     {
@@ -189,7 +190,7 @@ impl CallHandler {
                         lost_state(Some(LossReason::Released), String::new())
                     }
                     Ok(HoldUpdate::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
-                    // Waiters ahead may have left meanwhile.
+                    // Waiters ahead of this one may have left in the meantime.
                     _ => pending.waiting_state(
                         self.node.state().waiters_ahead_of(request).unwrap_or(u32::MAX).min(queued.ahead),
                     ),
@@ -199,7 +200,7 @@ impl CallHandler {
         }
     }
 
-    /// The state of a hold right after its command.
+    /// Converts the outcome of a hold command into the state to report.
     pub(crate) fn hold_state(
         &self,
         pending: &PendingHold,
@@ -213,7 +214,7 @@ impl CallHandler {
             Outcome::Held(held) => Ok(self.denied_state(client, convert::held(held))),
             Outcome::Deadlock(deadlock) => Ok(self.denied_state(client, convert::deadlock(deadlock))),
             Outcome::Refused(Rejection::NotHeld { reason, .. }) => Ok(lost_state(reason, String::new())),
-            // A later send counts, and this one was on its way for long.
+            // This request was delayed, and a later one has superseded it.
             Outcome::Refused(Rejection::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
             Outcome::Refused(Rejection::BodyMismatch) => {
                 let problem = "already in use by a hold with a different lock set, namespace, lock delay, actor or \
@@ -225,10 +226,10 @@ impl CallHandler {
         }
     }
 
-    /// Extends a grant from the queue to the full TTL, because its client is still waiting for the answer. If that
-    /// fails, the client gets the shorter time, and its next request extends it.
+    /// Extends a grant from the queue to the full TTL, which is safe because its client is still waiting for the
+    /// response. If that fails, the client gets the shorter TTL, and its next request extends it.
     async fn extend_to_full_ttl(&self, hold: Hold, granted: GrantOutcome, client: &ClientContext) -> GrantOutcome {
-        // The wait may have used up the time of the call.
+        // Use a new deadline, because the wait may have used up the call's own.
         let time = CallTiming::start(None, self.options());
         let renewal = Operation::Hold(Hold { token: granted.grants.first().map(|grant| grant.token), ..hold });
         match self.node.submit_as(client.principal, renewal, time.deadline()).await {
@@ -255,7 +256,7 @@ impl CallHandler {
         lost_state(Some(ended.reason), note.unwrap_or_default())
     }
 
-    /// Ends a hold, also one that is not known yet.
+    /// Ends a hold, even if the cluster has not seen it yet.
     pub(crate) async fn end_hold(
         &self,
         message: v1::EndHoldRequest,
@@ -274,7 +275,8 @@ impl CallHandler {
         self.check_health()?;
         let request = validate::hold_id(&message.id)?;
         if client.principal.is_none() {
-            // The log takes a command without a name for one of a node.
+            // The state machine treats a command without a principal as issued by a node, so anonymous clients must be
+            // checked here.
             client.check_authenticated(&self.node.state())?;
         }
         Ok(Operation::EndHold(EndHold { request }))
@@ -300,7 +302,7 @@ pub(crate) fn end_hold_response(
     }
 }
 
-/// Waits until locks are lost that the client has.
+/// Waits until the held locks are lost. Returns `held` if that has not happened by `deadline`.
 async fn wait_for_loss(mut subscription: HoldSubscription, deadline: Instant, held: State) -> State {
     match timeout_at(deadline, subscription.wait_for_update()).await {
         Ok(HoldUpdate::Lost { reason, note }) => lost_state(Some(reason), note),
@@ -313,7 +315,8 @@ fn loss_note(state: &StateMachine, namespace: &str, name: &str, tokens: &std::op
     (tokens.contains(&loss.token.0) && !loss.note.is_empty()).then_some(loss.note)
 }
 
-/// The grants in the order of `names`, which may differ between the requests of a hold.
+/// Builds the held state, with the grants in the order of `names`. That order may differ between the requests of a
+/// hold.
 fn held_state(granted: &GrantOutcome, names: &[String], ttl_ms: u64) -> State {
     let mut grants = convert::grants(&granted.grants);
     grants.sort_by_key(|grant| names.iter().position(|name| *name == grant.name));
@@ -324,7 +327,7 @@ fn lost_state(reason: Option<LossReason>, note: String) -> State {
     State::Lost(v1::HoldLost { reason: convert::loss_reason(reason).into(), note })
 }
 
-/// What a client may count of a time.
+/// Returns the TTL minus the margin for clock drift.
 fn minus_drift(ttl_ms: u64) -> u64 {
     ttl_ms.saturating_sub((ttl_ms * DRIFT_MARGIN_PER_MILLE).div_ceil(1_000))
 }

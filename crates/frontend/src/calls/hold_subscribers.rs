@@ -1,6 +1,6 @@
-//! The answers that wait for news of a hold: its grant, its loss, or the end of its wait.
+//! Calls that wait for an update on a hold: its grant, its loss, or the end of its wait.
 //!
-//! Several calls may follow one hold, through this node or others, and each of them is answered.
+//! Several calls may subscribe to the same hold, on this node or on others. All of them are notified.
 
 use std::sync::Arc;
 
@@ -9,39 +9,39 @@ use leasehold_state_machine::{Event, EventKind, GrantOutcome, LeaseId, LogTime, 
 use super::registry::{CallRegistry, RegisteredCall};
 use crate::error::CallError;
 
-/// What a call follows: a request that waits, or the lease of one that was granted.
+/// Identifies a hold by its request id while it is queued, and by its lease once it is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SubscriptionKey {
     Request(RequestId),
     Lease(LeaseId),
 }
 
-/// What happened to it.
+/// A change in the state of a hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum HoldUpdate {
-    /// With the log time of the grant.
+    /// The grant and its log time.
     Granted(GrantOutcome, LogTime),
     Lost {
         reason: LossReason,
-        /// What a forced release said.
+        /// The reason given for a force-release.
         note: String,
     },
     WaitEnded(LossReason),
-    /// This node can tell no more. The client has to ask again.
+    /// This node can no longer track the hold. The client must repeat its request.
     Unknown,
 }
 
-/// The calls of a node that follow holds.
+/// The calls on this node that are subscribed to holds.
 pub(crate) type HoldSubscribers = CallRegistry<SubscriptionKey, HoldUpdate>;
 pub(super) type HoldSubscription = RegisteredCall<SubscriptionKey, HoldUpdate>;
 
 impl HoldSubscribers {
-    /// Begins to follow. News from before this are missed.
+    /// Subscribes to a hold. Earlier updates are not delivered.
     pub(super) fn subscribe(self: &Arc<Self>, key: SubscriptionKey) -> Result<HoldSubscription, CallError> {
         self.insert(key, |_| Ok(()))
     }
 
-    /// Takes in the events of one entry.
+    /// Notifies subscribers of the events of an applied entry.
     pub(crate) fn on_applied(&self, events: &[Event]) {
         self.for_each_event(events, |table, event| match &event.kind {
             EventKind::Granted { request, granted, .. } => {
@@ -66,7 +66,6 @@ impl HoldSubscribers {
 }
 
 impl HoldSubscription {
-    /// The first news.
     pub(super) async fn wait_for_update(&mut self) -> HoldUpdate {
         (&mut self.receiver).await.unwrap_or(HoldUpdate::Unknown)
     }

@@ -1,4 +1,4 @@
-//! Renews and closes leases, those of sessions too.
+//! Renews and closes leases, including sessions.
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
@@ -15,7 +15,7 @@ use crate::error::{CallError, status};
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// Renews leases. Those that are renewed one by one share a command with the renewals of other callers.
+    /// Renews leases. Renewals that are neither exact nor all-or-nothing are batched with those of other clients.
     pub(crate) async fn renew(
         &self,
         message: v1::RenewRequest,
@@ -25,9 +25,10 @@ impl CallHandler {
         self.check_health()?;
         let leases = validate::renewals(&message.leases)?;
         let is_single = message.leases.len() == 1;
-        // For one lease it makes no difference.
+        // The flag has no effect on a single lease.
         let all_or_nothing = message.all_or_nothing && !is_single;
-        // An exact renewal needs a later format level. If it is refused, the renewals of other callers must not be.
+        // Exact renewals are not batched. They need a higher format level, and their rejection must not affect other
+        // clients.
         let exact = leases.iter().any(|lease| lease.exact.is_some());
         let count = leases.len();
         let renewed = if exact {
@@ -83,13 +84,13 @@ impl CallHandler {
         Ok(v1::RenewResponse { leases: results })
     }
 
-    /// The error for a client that tried to renew a lease of another principal.
+    /// Builds the error for a client that tried to renew another principal's lease.
     pub(super) fn not_owner_error(&self, client: &ClientContext, lease: LeaseId) -> CallError {
         self.node.state().lease_denial(client.principal.as_ref(), DenialReason::NotOwner, lease).into()
     }
 
-    /// Carries out exact renewals, unless their leases were renewed since they were `seen`. So a copy that comes late
-    /// does nothing: the first one, or what others were promised since, counts as a renewal.
+    /// Submits exact renewals that apply only if their leases still have the expected renewal counts. A delayed
+    /// duplicate therefore has no effect, because the first copy or any later renewal has changed the count.
     pub(super) async fn renew_conditionally(
         &self,
         client: ClientContext,
@@ -106,7 +107,7 @@ impl CallHandler {
         self.node.submit_as(client.principal, operation, deadline).await
     }
 
-    /// Submits exact renewals on the condition that their leases have the renewal counts of this node's state.
+    /// Submits exact renewals that are conditional on the renewal counts in the local state.
     async fn renew_if_unchanged(
         &self,
         renew: &Renew,
@@ -120,7 +121,7 @@ impl CallHandler {
         self.renew_conditionally(client, renew.clone(), expected_renewal_counts, time.deadline()).await
     }
 
-    /// Carries out renewals of which some are exact. Retries if other calls renew the same leases meanwhile.
+    /// Renews leases when at least one renewal is exact. Retries if other calls renew the same leases concurrently.
     async fn renew_with_exact_ttl(
         &self,
         renew: &Renew,
@@ -137,7 +138,7 @@ impl CallHandler {
         Ok(Box::pin(self.retry_renewal(renew, time, client)).await?)
     }
 
-    /// Repeats exact renewals that may have been applied already, so every failure is an unknown outcome.
+    /// Retries exact renewals. They may already have been applied, so every failure is reported as an unknown outcome.
     pub(super) async fn retry_renewal(
         &self,
         renew: &Renew,
@@ -162,14 +163,14 @@ impl CallHandler {
         Err(SubmitError::OutcomeUnknown)
     }
 
-    /// Whether a lease ended by being closed.
+    /// Returns whether a lease ended because it was closed.
     async fn was_closed(&self, lease: LeaseId, time: CallTiming) -> Result<bool, CallError> {
-        // The lease may have been closed, so the error must not say that nothing was done.
+        // The lease may have been closed, so the error must not claim that the call had no effect.
         self.read_barrier(time).await.map_err(|_| SubmitError::OutcomeUnknown)?;
         Ok(self.node.state().lease_end_reason(lease) == Some(LossReason::LeaseClosed))
     }
 
-    /// Ends a lease or a session.
+    /// Closes a lease or a session.
     pub(crate) async fn close_lease(
         &self,
         message: v1::CloseLeaseRequest,
@@ -180,7 +181,7 @@ impl CallHandler {
         let lease = validate::lease_id("lease", &message.lease)?;
         let close = Operation::CloseLease(CloseLease { lease });
         let outcome = match self.node.submit_as(client.principal, close, time.deadline()).await? {
-            // An earlier attempt may have closed the lease. How many grants that ended is not known.
+            // An earlier attempt may have closed the lease. The number of grants that it ended is unknown.
             SubmitOutcome::Ambiguous(Outcome::Closed(closed)) => {
                 Outcome::Closed(CloseLeaseOutcome { closed: self.was_closed(lease, time).await?, ..closed })
             }
@@ -196,7 +197,7 @@ impl CallHandler {
     }
 }
 
-/// The results of a command that renews `count` leases.
+/// Extracts the results of a command that renews `count` leases.
 pub(super) fn renewal_results(outcome: Outcome, count: usize) -> Result<Vec<RenewOutcome>, CallError> {
     match outcome {
         Outcome::Renewed(renewed) if renewed.len() == count => Ok(renewed),
@@ -205,7 +206,7 @@ pub(super) fn renewal_results(outcome: Outcome, count: usize) -> Result<Vec<Rene
     }
 }
 
-/// Whether a lease was skipped only because its renewal count had changed.
+/// Returns whether a lease was skipped only because its renewal count had changed.
 fn needs_retry(renew: &Renew, renewed: &[RenewOutcome]) -> bool {
     let is_failure = |result: &RenewOutcome| {
         matches!(result, RenewOutcome::Gone { .. } | RenewOutcome::TtlOutOfRange { .. } | RenewOutcome::Denied)

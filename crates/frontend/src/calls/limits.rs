@@ -14,7 +14,7 @@ use crate::metrics::limit_use;
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// The limits of a namespace or of the whole cluster.
+    /// Returns the limits of a namespace or of the whole cluster.
     pub(crate) async fn get_limits(
         &self,
         message: v1::GetLimitsRequest,
@@ -28,7 +28,6 @@ impl CallHandler {
         Ok(v1::GetLimitsResponse { limits: self.limits_with_usage(namespace.as_deref()).await })
     }
 
-    /// Changes the limits that the request names.
     pub(crate) async fn set_limits(
         &self,
         message: v1::SetLimitsRequest,
@@ -42,7 +41,7 @@ impl CallHandler {
         let change = ChangeLimits { namespace: namespace.clone(), changes: changes.clone() };
         let audit = self.begin_audit(client, AuditAction::SetLimits(change.clone()));
         let changed = async {
-            // Whoever has a token is asked for the role by the log.
+            // The role of an authenticated client is checked when the command is applied.
             if namespace.is_none() && client.principal.is_none() {
                 self.check_operator(&client)?;
             }
@@ -60,20 +59,23 @@ impl CallHandler {
         let changed = changed.await;
         audit.finish(&changed, |_| "done");
         let changed = changed?;
-        // The change is made, so the answer must not fail. Without the barrier it may only count a little less or more.
+        // The change is committed, so the call must not fail. If the barrier fails, the reported usage may be slightly
+        // stale.
         let _best_effort = self.read_barrier(time).await;
         let mut limits = self.limits_with_usage(namespace.as_deref()).await;
         let to_message = |(changed, change): (&LimitChangeOutcome, &LimitChange)| {
             let index = limits.iter().position(|info| info.name == changed.limit.name())?;
             let mut limit = std::mem::take(&mut limits[index]);
-            // This node may not have applied the change yet, or another one after it.
+            // Use the value from the outcome. This node may not have applied the change yet, or may have applied a
+            // later one.
             (limit.value, limit.own) = (changed.now, namespace.is_some() && change.value.is_some());
             Some(v1::LimitChanged { value_before: changed.before, limit: Some(limit) })
         };
         Ok(v1::SetLimitsResponse { limits: changed.iter().zip(&changes).filter_map(to_message).collect() })
     }
 
-    /// All limits by the tables of this node. Without a namespace, those of the cluster follow that nobody can change.
+    /// Returns all limits and their usage from the local state. Without a namespace, the fixed cluster-wide limits are
+    /// appended.
     async fn limits_with_usage(&self, namespace: Option<&str>) -> Vec<v1::LimitInfo> {
         let (effective, defaults, overridden, fixed_limits) = {
             let state = self.node.state();

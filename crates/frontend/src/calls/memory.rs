@@ -1,9 +1,9 @@
-//! Refuses new locks while memory is short.
+//! Rejects new locks while memory is low.
 //!
-//! The kernel kills a process that takes too much, and kills it again after each start, because the locks are still
-//! there. So new locks are refused before that. Renewals and releases go on.
+//! The kernel kills a process that uses too much memory, and would kill it again after each restart, because the locks
+//! are still there. New locks are therefore rejected before that point. Renewals and releases continue to work.
 //!
-//! All nodes hold the same locks. So each of them also refuses new ones while a voter has no memory for them.
+//! Every node stores every lock, so a node also rejects new locks while any voter is at its memory limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,33 +16,33 @@ use tracing::{info, warn};
 
 use crate::error::CallError;
 
-/// How often the memory is looked at. A hundred thousand locks may come meanwhile.
+/// Interval between memory checks. Up to 100,000 locks may be acquired in that time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The share of the machine's or container's memory that a node takes by default, in percent. A checkpoint and a
-/// snapshot need some beside the tables.
+/// Default limit, as a percentage of the machine's or container's memory. Checkpoints and snapshots need memory in
+/// addition to the state.
 const DEFAULT_PERCENT: u64 = 60;
-/// With fewer locks and waits, something else takes the memory, and refusing locks would not help.
+/// Below this many locks and waits, the memory is used by something else, and rejecting locks would not help.
 const ROWS_MIN: usize = 10_000;
-/// The setting that errors name.
+/// The name of the setting, for error messages.
 const SETTING_NAME: &str = "memory-mib";
 
-/// Whether there is memory for more locks.
+/// Tracks whether there is enough memory for new locks.
 #[derive(Debug)]
 pub(crate) struct MemoryLimit {
     bytes_max: u64,
     is_full: AtomicBool,
-    /// The number of another node that has no memory for more locks. 0: none is known.
+    /// The number of another node that is at its memory limit, or 0 if there is none.
     full_node: AtomicU64,
 }
 
-/// The number of locks and waits that fit into the memory.
+/// The number of locks and waits that fit in memory.
 ///
-/// The memory of the process does not show what was released: the process keeps it and uses it again. So the number at
-/// which the memory was full counts from then on.
+/// Memory usage does not drop when locks are released, because the process keeps the memory for reuse. The row count at
+/// which memory was full therefore serves as the limit from then on.
 #[derive(Debug, Default)]
 struct RowLimit(Option<FullWatermark>);
 
-/// A moment at which the memory was full.
+/// Memory usage and row count at the time when memory was full.
 #[derive(Debug, Clone, Copy)]
 struct FullWatermark {
     used_bytes: u64,
@@ -50,7 +50,7 @@ struct FullWatermark {
 }
 
 impl RowLimit {
-    /// Whether `count` locks and waits are all that fit, while the process uses `used` bytes.
+    /// Updates the limit from the current memory usage, and returns whether `count` locks and waits reach it.
     fn is_reached(&mut self, used_bytes: u64, bytes_max: u64, row_count: usize) -> bool {
         if used_bytes < bytes_max / 10 * 9 {
             self.0 = None;
@@ -65,7 +65,7 @@ impl RowLimit {
 }
 
 impl MemoryLimit {
-    /// Looks at the memory until `stop`. `bytes_max`: None is [`DEFAULT_PERCENT`].
+    /// Monitors memory usage until `stop` is canceled. `bytes_max` defaults to [`DEFAULT_PERCENT`] of the total memory.
     pub(crate) fn start(node: Node, bytes_max: Option<u64>, stop: CancellationToken) -> Arc<Self> {
         let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_PERCENT);
         let limit = Arc::new(Self::new(bytes_max.unwrap_or_else(default)));
@@ -116,7 +116,7 @@ impl MemoryLimit {
         }
     }
 
-    /// Refuses a call that needs more memory, while there is none.
+    /// Returns an error if this node or another one is at its memory limit.
     pub(crate) fn check(&self) -> Result<(), CallError> {
         if self.is_full.load(Ordering::Relaxed) {
             let max = usize::try_from(self.bytes_max >> 20).unwrap_or(usize::MAX);

@@ -1,11 +1,11 @@
-//! The protocol-independent calls: each validates a request, submits a command or reads the state, and builds the
-//! response. Every API uses them through [`Calls`].
+//! The protocol-independent calls. Each validates a request, submits a command or reads the state, and builds the
+//! response. All APIs use them through [`CallHandler`].
 //!
-//! Each kind of call has a file, such as `acquire` or `release`. The other files support them:
+//! Each kind of call has its own module, such as `acquire` or `release`. The other modules support them:
 //!
 //! - `waits` tracks queued acquires, and describes what happens to them when the leader fails.
 //! - `cancel` cleans up after an acquire whose call was aborted.
-//! - `renewals` batches many renewals into one command.
+//! - `renewal_batcher` batches many renewals into one command.
 //! - `by_owner` serves Redis and Dapr clients, which have no fencing tokens.
 //! - `node_health` decides whether this node accepts calls.
 
@@ -75,7 +75,7 @@ use crate::error::CallError;
 use crate::options::FrontendOptions;
 use crate::watch::EventHub;
 
-/// The handler of all calls of one node.
+/// Handles all client calls on one node.
 pub(crate) struct CallHandler {
     node: Node,
     options: Arc<FrontendOptions>,
@@ -89,14 +89,15 @@ pub(crate) struct CallHandler {
     renewal_batcher: RenewalBatcher,
     passwords: PasswordRegistry,
     pub(crate) quotas: Quotas,
-    /// When the calls began to be counted, in monotonic time.
+    /// Monotonic time at which this node started counting calls.
     started_at: Duration,
-    /// What long answers take that clients of streams have not read, about.
+    /// Approximate total size of the large responses that stream clients have not read yet.
     pub(crate) unread_bytes: AtomicUsize,
 }
 
 impl CallHandler {
-    /// Starts the background tasks of the calls, for example for cancels and renewals. They end with `stop`.
+    /// Creates the handler and starts its background tasks, such as those for cancels and renewals. They run until
+    /// `stop` is canceled.
     pub(crate) fn start(
         node: Node,
         options: Arc<FrontendOptions>,
@@ -132,33 +133,30 @@ impl CallHandler {
         })
     }
 
-    /// The bounds of this node.
     pub(crate) fn options(&self) -> &FrontendOptions {
         &self.options
     }
 
-    /// The limits that are in force for a namespace.
+    /// Returns the effective limits of a namespace.
     pub(crate) fn limits(&self, namespace: &str) -> Limits {
         self.node.state().limits(namespace).into_owned()
     }
 
-    /// The passwords of this node's configuration.
     pub(crate) fn passwords(&self) -> &PasswordRegistry {
         &self.passwords
     }
 
-    /// The node that the calls go to.
     pub(crate) fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Refuses a call while the node takes none.
+    /// Returns an error if the node is not accepting calls.
     fn check_health(&self) -> Result<(), CallError> {
         self.health.check()
     }
 
-    /// Refuses to take new locks while the node may not be the one whose locks count. A repeated request that has its
-    /// locks gets its answer.
+    /// Rejects new acquires while this node's cluster may not be the authoritative one. A retry of a request that is
+    /// already granted is allowed.
     fn check_can_grant(&self, request: RequestId) -> Result<(), CallError> {
         match self.health.check_can_grant() {
             Err(_) if matches!(self.node.state().request(request), RequestView::Granted { .. }) => Ok(()),

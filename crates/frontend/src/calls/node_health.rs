@@ -1,4 +1,4 @@
-//! Whether this node takes calls. One task looks at the node often, and every call reads the result cheaply.
+//! Decides whether this node accepts calls. One task polls the node's readiness, and calls read the cached result.
 
 use std::time::Duration;
 
@@ -8,36 +8,36 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::CallError;
 
-/// How often the node is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// So many looks in a row must find the node behind before it refuses calls. A new leader needs a moment.
+/// Number of consecutive polls that must find the node lagging before it rejects calls. This tolerates the brief lag
+/// after a leader change.
 const LAGGING_POLLS_TO_REJECT: u32 = 5;
 
-/// What calls, health checks and HTTP know about the node. Cheap to clone.
+/// The node's health, as seen by calls and by the gRPC and HTTP health checks. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeHealth(watch::Receiver<HealthReport>);
 
-/// What the last look found.
+/// The result of the latest poll.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct HealthReport {
-    /// What the health service and `/readyz` tell.
+    /// Reported by the gRPC health service and `/readyz`.
     readiness: Readiness,
-    /// Why calls are refused. A node that knows no leader refuses none: it holds them for a bounded time.
+    /// Set while calls are rejected. A node without a leader does not reject calls, but delays them for a limited time.
     rejection: Option<RejectionCause>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RejectionCause {
     Lagging(String),
-    /// Nobody knows yet who holds what: no answer about a lock would be true.
+    /// The current holders are not known yet, so no response about a lock could be trusted.
     Closed(String),
     Stopping,
 }
 
-/// Looks at the node, and tells every [`NodeHealth`].
+/// Polls the node and publishes the result to every [`NodeHealth`].
 pub(crate) struct HealthMonitor {
     sender: watch::Sender<HealthReport>,
-    /// Looks in a row that found the node behind.
+    /// Number of consecutive polls that found the node lagging.
     lagging_polls: u32,
 }
 
@@ -51,7 +51,7 @@ impl HealthMonitor {
         NodeHealth(self.sender.subscribe())
     }
 
-    /// Looks at the node until `stop`. From then on all calls are refused.
+    /// Polls the node until `stop` is canceled. After that, all calls are rejected.
     pub(crate) async fn run(mut self, node: Node, stop: CancellationToken) {
         let leader = node.leader();
         loop {
@@ -92,7 +92,7 @@ impl HealthMonitor {
 }
 
 impl NodeHealth {
-    /// Refuses a call while the node is too far behind, or stops.
+    /// Returns an error if the node is lagging, closed or shutting down.
     pub(crate) fn check(&self) -> Result<(), CallError> {
         match &self.0.borrow().rejection {
             None => Ok(()),
@@ -103,7 +103,7 @@ impl NodeHealth {
         }
     }
 
-    /// Refuses a call that would take a lock, while the node may not be the one whose locks count.
+    /// Returns an error if the node must not grant locks, because its cluster may not be the authoritative one.
     pub(crate) fn check_can_grant(&self) -> Result<(), CallError> {
         match &self.0.borrow().readiness {
             Readiness::Restricted(reason) => Err(CallError::NotReady { reason: reason.clone() }),
@@ -111,20 +111,20 @@ impl NodeHealth {
         }
     }
 
-    /// Waits until the node refuses calls, and returns the error of those that it has accepted.
+    /// Waits until the node starts rejecting calls, and returns the error for calls that are already in progress.
     pub(crate) async fn wait_until_rejecting(&self) -> CallError {
         let mut reports = self.0.clone();
-        // Without reports the node is stopping.
+        // A closed channel means that the node is shutting down.
         let _last = reports.wait_for(|report| report.rejection.is_some()).await.is_ok();
         self.check().err().unwrap_or(CallError::Stopping)
     }
 
-    /// What the last look found.
+    /// Returns the readiness found by the latest poll.
     pub(crate) fn readiness(&self) -> Readiness {
         self.0.borrow().readiness.clone()
     }
 
-    /// Waits for the next change. False: there will be none.
+    /// Waits for the next change. Returns false if the monitor has stopped.
     pub(crate) async fn changed(&mut self) -> bool {
         self.0.changed().await.is_ok()
     }
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(health.check_can_grant(), Ok(()));
     }
 
-    /// Whoever held a lock of the lost cluster must not hear that it is free.
+    /// A client that held a lock in the lost cluster must not see that lock reported as free.
     #[test]
     fn calls_are_rejected_immediately_during_grace_period() {
         let mut monitor = HealthMonitor::new();

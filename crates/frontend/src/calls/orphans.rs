@@ -1,10 +1,10 @@
-//! Waits that a node submitted under generated request ids before it ended.
+//! Cancels orphaned waits, which a node submitted under generated request ids before it stopped.
 //!
-//! No client knows these ids. So no client can cancel such a wait or ask for it again, and its grant would help nobody.
-//! Under a session that is kept alive, the grant would last for ever.
+//! No client has these ids, so no client can cancel or retry such a wait, and its grant would be useless. Under a
+//! session that is kept alive, the grant would never end.
 //!
-//! A node that starts cancels what its earlier processes left. The leader cancels what members left that do not come
-//! back.
+//! At startup, a node cancels the waits of its earlier processes. The leader cancels the waits of members that stay
+//! down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,11 +18,12 @@ use tracing::info;
 use crate::validate::id_ranges::is_generated_by_node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A node that is gone is cleaned up again after so many looks. A wait may have been on its way when the node ended.
+/// Cleanup for a node that is down is repeated after this many polls, because a wait may have been in flight when the
+/// node stopped.
 const POLLS_PER_CLEANUP: u32 = 4;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Looks for such waits until `stop`. `own` is the client id of this process.
+/// Spawns a task that cancels orphaned waits until `stop` is canceled.
 pub(super) fn spawn_cleanup(node: Node, own_client_id: u64, stop: CancellationToken) {
     runtime::spawn(async move {
         stop.run_until_cancelled(run(node, own_client_id)).await;
@@ -60,8 +61,8 @@ async fn run(node: Node, own_client_id: u64) {
 
 type WaitKey = (RequestId, Attempt);
 
-/// The waits that a member has left behind. It was gone at the last look, but that took time, and a node that is back
-/// has new waits: so it must be gone once more after they were read.
+/// Returns the orphaned waits of a member. The member may have restarted and submitted new waits since it was last
+/// found down, so it is checked again after the waits are read.
 async fn orphaned_waits(read: impl FnOnce() -> Vec<WaitKey>, is_down: impl Future<Output = bool>) -> Vec<WaitKey> {
     let waits = read();
     if !waits.is_empty() && is_down.await { waits } else { Vec::new() }
@@ -73,7 +74,7 @@ async fn cancel_waits(node: &Node, waits: Vec<WaitKey>) {
     }
     for (request, attempt) in waits {
         let cancel = CancelAcquire { request, attempt, unless_renewed: false };
-        // What fails is left to a later look of the leader.
+        // If this fails, a later cleanup on the leader retries it.
         let _result = node.submit(Operation::CancelAcquire(cancel), deadline_after(CANCEL_TIMEOUT)).await;
     }
 }
@@ -84,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    /// Seed 21585 of the simulation lost a wait of a node that had come back during the look.
+    /// Regression test for simulation seed 21585, which lost a wait of a node that restarted during the check.
     #[tokio::test]
     async fn waits_queued_after_restart_are_not_treated_as_orphans() {
         let wait = |counter| (RequestId { client: 1, counter }, 1);

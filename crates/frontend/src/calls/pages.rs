@@ -1,35 +1,36 @@
-//! Long lists are answered in pages.
+//! Pagination of list responses.
 
 use prost::Message;
 
 use crate::error::CallError;
 
-/// A page ends early once it has so many bytes.
+/// A page ends early once it reaches this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// A page, filled with some items at a time.
+/// A page that is filled in chunks.
 #[derive(Debug)]
 pub(super) struct Page<M> {
     items: Vec<M>,
     size: usize,
     bytes: usize,
-    /// Whether items follow those of the page. None: not known yet.
+    /// Whether more items follow this page. `None` until the first chunk is added.
     has_more: Option<bool>,
 }
 
 impl<M: Message> Page<M> {
-    /// A page of at most `size` items.
+    /// Creates a page that holds at most `size` items.
     pub(super) fn new(size: usize) -> Self {
         Self { items: Vec::new(), size, bytes: 0, has_more: None }
     }
 
-    /// How many items to look up next, at most `chunk`. None: the page is full, or no items are left.
+    /// Returns how many items to fetch next, up to `chunk_max`. Returns `None` if the page is full or no items are
+    /// left.
     pub(super) fn next_chunk_size(&self, chunk_max: usize) -> Option<usize> {
         let is_full = self.items.len() >= self.size || self.bytes >= PAGE_BYTES_MAX || self.has_more == Some(false);
         (!is_full).then(|| chunk_max.min(self.size - self.items.len()))
     }
 
-    /// Adds items that were looked up. `more`: others follow them.
+    /// Adds a chunk of items. `has_more` indicates whether further items follow the chunk.
     pub(super) fn fill(&mut self, items: impl IntoIterator<Item = M>, has_more: bool) {
         self.has_more = Some(has_more);
         for item in items {
@@ -42,14 +43,14 @@ impl<M: Message> Page<M> {
         }
     }
 
-    /// The items, and whether another page follows.
+    /// Returns the items, and whether another page follows.
     pub(super) fn into_parts(self) -> (Vec<M>, bool) {
         (self.items, self.has_more == Some(true))
     }
 }
 
-/// The token of the next page: a version digit, and the last name of this page in hexadecimal. So it is safe in any
-/// header.
+/// Returns the token for the next page: a version digit followed by the last name of this page in hexadecimal, which
+/// makes it safe in any header.
 pub(super) fn encode_token(last: &str) -> String {
     use std::fmt::Write;
     let mut token = String::with_capacity(1 + 2 * last.len());
@@ -61,12 +62,11 @@ pub(super) fn encode_token(last: &str) -> String {
     token
 }
 
-/// The error about a token that no page had.
 pub(super) fn invalid_token_error() -> CallError {
     CallError::invalid("page_token", "not a valid page token: use `next_page_token` from the previous page")
 }
 
-/// The last name of the page before. None: the first page is asked for.
+/// Returns the last name of the previous page, or `None` if the token is empty.
 pub(super) fn decode_token(token: &str) -> Result<Option<String>, CallError> {
     if token.is_empty() {
         return Ok(None);

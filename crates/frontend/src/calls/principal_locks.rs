@@ -1,4 +1,4 @@
-//! The locks that one principal holds.
+//! Lists the locks that a principal holds.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::FencingToken;
@@ -11,7 +11,7 @@ use crate::error::CallError;
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// A page of the locks that a principal holds, in the order of their fencing tokens.
+    /// Returns a page of the locks that a principal holds, ordered by fencing token.
     pub(crate) async fn list_principal_locks(
         &self,
         message: v1::ListPrincipalLocksRequest,
@@ -52,7 +52,7 @@ impl CallHandler {
         Ok(v1::ListPrincipalLocksResponse { locks, next_page_token })
     }
 
-    /// The lowest `most` of a principal's tokens after `after`.
+    /// Returns the lowest `limit` fencing tokens of a principal that are greater than `after`.
     async fn lowest_tokens_of(&self, principal: &str, after: Option<FencingToken>, limit: usize) -> Vec<FencingToken> {
         let mut lowest = Vec::new();
         for chunk_index in 0.. {

@@ -1,4 +1,4 @@
-//! What each principal, and all unauthenticated clients together, may consume of a node.
+//! Per-node quotas for each principal, and for all unauthenticated clients combined.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,13 @@ use crate::options::FrontendOptions;
 use crate::quota::{FairShares, RateLimiter, Reservation};
 use crate::watch::WatchThrottles;
 
-/// Requests per second of all unauthenticated clients together.
+/// Request rate limit for all unauthenticated clients combined.
 const UNAUTHENTICATED_PER_SECOND: usize = 200;
-/// The rate grows by so much for each lease that was acquired anonymously, because its holder may still renew it (M92).
+/// Additional rate for each anonymously acquired lease, because its holder may still renew it (M92).
 const UNAUTHENTICATED_RATE_PER_LEASE: usize = 2;
 const UNAUTHENTICATED_BURST: Duration = Duration::from_secs(1);
-/// Principals share so many `Connect` streams and WebSockets for each connection that a listener accepts. A client opens one.
+/// Number of `Connect` streams and WebSockets to share among principals, per connection that a listener allows. A
+/// client normally opens one.
 const STREAMS_PER_CONNECTION: usize = 2;
 
 #[derive(Debug)]
@@ -44,12 +45,13 @@ impl Quotas {
 }
 
 impl CallHandler {
-    /// Classifies a client by the state of this node, which may lag. So this selects quotas, and authorizes nothing.
+    /// Classifies a client using the local state, which may lag. The result only selects quotas, and must not be used
+    /// for authorization.
     pub(crate) fn quota_class(&self, principal: Option<Principal>) -> QuotaClass {
         QuotaClass::from_principal(principal, &self.node.state())
     }
 
-    /// Queues so many requests of an unauthenticated client.
+    /// Reserves capacity for `requests` requests in the rate limiter for unauthenticated clients.
     pub(crate) fn reserve_unauthenticated(&self, requests: usize) -> Reservation {
         let leases = self.node.state().anonymous_lease_count();
         let rate = UNAUTHENTICATED_PER_SECOND + UNAUTHENTICATED_RATE_PER_LEASE * leases;

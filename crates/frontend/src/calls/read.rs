@@ -1,4 +1,4 @@
-//! Reads of locks and tokens: linearizable, unless the caller asks for `stale` (M62).
+//! Reads of locks and fencing tokens. They are linearizable unless the request sets `stale` (M62).
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{LISTED_MAX, LogTime, Rejection, Role, StateMachine};
@@ -10,11 +10,11 @@ use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::{convert, validate};
 
-/// Locks that are read while the tables are locked. Apply waits meanwhile.
+/// Number of locks to read per acquisition of the state lock, which blocks apply.
 pub(super) const LOCKS_PER_CHUNK: usize = 16;
 
 impl CallHandler {
-    /// One lock.
+    /// Returns the state of one lock.
     pub(crate) async fn get(
         &self,
         message: v1::GetRequest,
@@ -35,7 +35,7 @@ impl CallHandler {
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
     }
 
-    /// A page of the locks of a namespace.
+    /// Returns a page of the locks in a namespace.
     pub(crate) async fn list(
         &self,
         message: v1::ListRequest,
@@ -57,7 +57,7 @@ impl CallHandler {
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
             let (views, passed, revision) = {
                 let state = self.authorized_state(&client, &namespace)?;
-                // One more than wanted tells whether a page follows.
+                // Fetch one extra lock to detect whether more follow.
                 let views = state.locks(&namespace, &message.prefix, after.as_deref(), chunk_size + 1);
                 (views, elapsed_ms(&state, clock), applied_index(&state))
             };
@@ -75,7 +75,7 @@ impl CallHandler {
         Ok(v1::ListResponse { locks, next_page_token: next.unwrap_or_default(), ..Default::default() })
     }
 
-    /// Whether a token is the current one of a lock.
+    /// Checks whether a fencing token is current for a lock.
     pub(crate) async fn check_token(
         &self,
         message: v1::CheckTokenRequest,
@@ -91,8 +91,7 @@ impl CallHandler {
         Ok(convert::check_token_response(view, applied_index(&state)))
     }
 
-    /// Makes the reads after it linearizable, unless they are `stale`. Returns the leader's clock, if the leader told
-    /// it.
+    /// Makes subsequent reads linearizable unless `stale` is set. Returns the leader's clock if the leader reported it.
     pub(super) async fn prepare_read(
         &self,
         stale: bool,
@@ -100,19 +99,20 @@ impl CallHandler {
         client: &ClientContext,
         namespace: &str,
     ) -> Result<Option<LogTime>, CallError> {
-        // This node may not know yet that the caller was let in.
+        // If a stale read would be denied, use the barrier: this node may not have applied the client's access grant
+        // yet.
         if stale && self.authorized_state(client, namespace).is_ok() {
             return Ok(None);
         }
         let clock = self.read_barrier(time).await?;
-        // A cluster that is restored would show itself as an empty one.
+        // A cluster that is being restored would otherwise appear empty.
         if self.node.state().cluster().is_none() {
             return Err(Rejection::NotFounded.into());
         }
         Ok(clock)
     }
 
-    /// The tables, for a caller that may read a namespace. Right and answer are of the same moment.
+    /// Returns the state if the client may read `namespace`. The permission check and the read see the same state.
     pub(super) fn authorized_state(
         &self,
         client: &ClientContext,
@@ -124,8 +124,8 @@ impl CallHandler {
     }
 }
 
-/// The milliseconds by which the leader's clock was ahead of the tables, which know only the time of their last entry.
-/// Views subtract it from the times left, so that no caller counts on time that has passed.
+/// Returns how many milliseconds the leader's clock is ahead of the last applied entry. Views subtract this from
+/// remaining TTLs, so that clients never rely on time that has already passed.
 pub(super) fn elapsed_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
     clock.map_or(0, |clock| state.now().ms_until(clock))
 }

@@ -1,8 +1,8 @@
-//! Removes from responses what belongs to other clients, once tokens are required.
+//! Redacts other clients' data from responses when tokens are required.
 //!
-//! - The id of a lease or session: while tokens are optional, it is enough to wait, renew and close under it.
-//! - The `client` value of a hold: it is enough to pose as an actor of that process and cause false deadlocks.
-//! - The steps of a deadlock cycle that lie in namespaces which the client cannot read.
+//! - Lease and session ids: while tokens are optional, the id is enough to wait, renew and close under that lease.
+//! - The `client` value of a hold: it is enough to impersonate an actor of that process and cause false deadlocks.
+//! - The steps of a deadlock cycle in namespaces that the client cannot read.
 //! - For anonymous clients, whether a lease is alive.
 
 use leasehold_proto::v1;
@@ -14,13 +14,13 @@ use super::authorization::WHOLE_CLUSTER;
 use crate::auth::ClientContext;
 use crate::error::CallError;
 
-/// Replaces the owner and the lock of a step that the client cannot read. Clients print both as they are.
+/// Placeholder for the owner and lock name of a step that the client cannot read. Clients print both verbatim.
 const REDACTED: &str = "(hidden)";
 /// The length of the pseudonym for a `client` value, in hexadecimal digits.
 const PSEUDONYM_DIGITS: usize = 16;
 
 impl CallHandler {
-    /// Masks the response to an acquire: its holders, or its deadlock cycle.
+    /// Redacts the holders or the deadlock cycle in an acquire response.
     pub(super) fn redact_acquire_response(
         &self,
         client: &ClientContext,
@@ -40,7 +40,7 @@ impl CallHandler {
         response
     }
 
-    /// Masks the holders and waiters of locks.
+    /// Redacts the holders and waiters of locks.
     pub(super) fn redact_locks(&self, client: &ClientContext, locks: &mut [v1::LockInfo]) {
         let state = self.node.state();
         if !state.is_token_required() {
@@ -56,14 +56,14 @@ impl CallHandler {
         }
     }
 
-    /// Hides ids as [`redact_lease_ids`] does, by the tables of this node.
+    /// Calls [`redact_lease_ids`] with the local state.
     pub(super) fn redact_lease_ids<'a>(&self, client: &ClientContext, ids: impl Iterator<Item = &'a mut String>) {
         redact_lease_ids(&self.node.state(), client, ids);
     }
 
     /// Reports every lease that an anonymous client cannot renew as gone, without a reason. Lease ids are consecutive,
-    /// so any difference would let it count the live ones. An error would not do: a holder from before tokens were
-    /// required must learn that its lease has ended.
+    /// so any difference would let the client count live leases. Returning an error is not an option: a holder from
+    /// before tokens were required must be able to detect that its lease has ended.
     pub(super) fn redact_renewal_results(
         &self,
         client: &ClientContext,
@@ -87,7 +87,7 @@ impl CallHandler {
     }
 }
 
-/// Empties the ids that a caller may not use.
+/// Clears the lease ids that the client may not see.
 pub(super) fn redact_lease_ids<'a>(
     state: &StateMachine,
     client: &ClientContext,
@@ -104,8 +104,8 @@ pub(super) fn redact_lease_ids<'a>(
     }
 }
 
-/// Masks one holder or waiter. The actor of a hold is `CLIENT/ACTOR`. The pseudonym of `CLIENT` is the same in all
-/// responses, so a reader can still match the waits of a process with its locks.
+/// Redacts one holder or waiter. The actor of a hold has the form `CLIENT/ACTOR`. `CLIENT` is replaced with a pseudonym
+/// that is the same in all responses, so a reader can still match the waits of a process with its locks.
 fn redact_holder_or_waiter(state: &StateMachine, caller: &ClientContext, lease: &mut String, actor: &mut String) {
     if let Some((client_id, task)) = actor.rsplit_once('/')
         && !lease.parse().is_ok_and(LeaseId::is_session)
@@ -115,8 +115,8 @@ fn redact_holder_or_waiter(state: &StateMachine, caller: &ClientContext, lease: 
     redact_lease_ids(state, caller, std::iter::once(lease));
 }
 
-/// The first step is the client's own request. A session stays in one namespace, so its step is in the namespace of
-/// the step before. Only the actor of a hold can lead into another one.
+/// Redacts a deadlock cycle. The first step is the client's own request. A session is confined to one namespace, so its
+/// step is in the same namespace as the previous step. Only the actor of a hold can lead into another namespace.
 fn redact_cycle(state: &StateMachine, client: &ClientContext, cycle: &mut [v1::DeadlockStep]) {
     let principal = client.principal.as_ref();
     let can_read_all = state.check_access(principal, Role::Read, WHOLE_CLUSTER).is_ok();

@@ -1,4 +1,5 @@
-//! Calls that wait for something that this node applies. They are told in key order, so that a simulation repeats.
+//! A registry of calls that wait for this node to apply an event. Calls are notified in key order, which keeps
+//! simulations deterministic.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,14 +19,14 @@ pub(crate) struct CallRegistry<K, T> {
 
 #[derive(Debug)]
 pub(super) struct RegistryTable<K, T> {
-    /// By key and number.
+    /// Keyed by the call's key and a unique id.
     pub(super) calls: BTreeMap<(K, u64), oneshot::Sender<T>>,
     max: usize,
     last_id: u64,
     closed: bool,
 }
 
-/// A call that is registered until it is told, or this is dropped.
+/// A registration that lasts until the call is notified or this value is dropped.
 #[derive(Debug)]
 pub(crate) struct RegisteredCall<K: Ord, T> {
     registry: Arc<CallRegistry<K, T>>,
@@ -34,12 +35,12 @@ pub(crate) struct RegisteredCall<K: Ord, T> {
 }
 
 impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
-    /// Takes at most `max` calls at the same time.
+    /// Creates a registry that holds at most `max` calls.
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { table: Mutex::new(RegistryTable { calls: BTreeMap::new(), max, last_id: 0, closed: false }) })
     }
 
-    /// Registers a call. `first` may refuse it, or make room.
+    /// Registers a call. `before_insert` runs under the lock, and may reject the call or remove others.
     pub(super) fn insert(
         self: &Arc<Self>,
         key: K,
@@ -63,7 +64,7 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
         self.table.lock().first_key_in(key..=key).is_some()
     }
 
-    /// Goes through the events of one entry, unless no call waits.
+    /// Calls `handle` for each event of an entry. Does nothing if no calls are registered.
     pub(super) fn for_each_event(&self, events: &[Event], handle: impl Fn(&mut RegistryTable<K, T>, &Event)) {
         if events.is_empty() {
             return;
@@ -77,12 +78,12 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
     pub(crate) fn notify_all(&self, message: &T) {
         let calls = std::mem::take(&mut self.table.lock().calls);
         for sender in calls.into_values() {
-            // The call may have ended in this moment.
+            // The call may have just ended.
             let _ignored = sender.send(message.clone());
         }
     }
 
-    /// The same, and takes no more calls.
+    /// Notifies all calls, and rejects further registrations.
     pub(crate) fn close(&self, message: &T) {
         self.table.lock().closed = true;
         self.notify_all(message);
@@ -90,12 +91,12 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
 }
 
 impl<K: Copy + Ord, T> RegistryTable<K, T> {
-    /// The first key in this range under which a call waits.
+    /// Returns the first key in the range that has a registered call.
     pub(super) fn first_key_in(&self, keys: RangeInclusive<K>) -> Option<K> {
         self.calls.range((*keys.start(), 0)..=(*keys.end(), u64::MAX)).next().map(|((key, _), _)| *key)
     }
 
-    /// Tells all calls that wait under a key.
+    /// Notifies and removes all calls registered under `key`.
     pub(super) fn notify(&mut self, key: K, message: impl Fn() -> T) {
         while let Some((&call, _)) = self.calls.range((key, 0)..=(key, u64::MAX)).next() {
             let _ignored = self.calls.remove(&call).map(|sender| sender.send(message()));

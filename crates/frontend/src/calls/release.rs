@@ -1,11 +1,12 @@
-//! Releases, by a lock's holder or by force.
+//! Releases and force-releases.
 //!
-//! A release may find its grant ended. It matters why, because the release may have been sent before: by this node, if
-//! the leader went away, or by a client without an answer. Then the first send may be what ended the grant.
+//! A release may find that its grant has already ended. The reason matters, because the release may be a retry, either
+//! by this node after a leader failure or by a client that got no response. In that case the first attempt may have
+//! ended the grant.
 //!
-//! The tables know all grants that were released lately, but of the others only how the last one of each lock ended. So
-//! this node looks other reasons up among the recent events (`watch`). Below [`LEVEL_RELEASED_TOKENS`] it does so for
-//! releases, too.
+//! The state records all recent releases, but other loss reasons only for the last grant of each lock. This node
+//! therefore looks up those reasons in its recent events (see `watch`). Below [`LEVEL_RELEASED_TOKENS`] it also looks up
+//! releases there.
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
@@ -21,17 +22,17 @@ use crate::error::CallError;
 use crate::watch::LossReasons;
 use crate::{convert, validate};
 
-/// The grants that a command is to end.
+/// The grants that a release command targets.
 #[derive(Debug)]
 pub(super) struct ReleaseTargets {
     tokens: ReleaseTokens,
     /// Index of the last entry that this node had applied before the command was sent.
     applied_at_submit: u64,
-    /// The tables remember all releases since then.
+    /// Whether the state records every release since then.
     tracks_releases: bool,
 }
 
-/// Most commands end one grant, which then costs no allocation.
+/// Avoids an allocation in the common case of a single grant.
 #[derive(Debug)]
 enum ReleaseTokens {
     One(FencingToken),
@@ -57,7 +58,7 @@ impl ReleaseTargets {
         Self { tokens, applied_at_submit: state.applied().map_or(0, |entry| entry.index), tracks_releases }
     }
 
-    /// Whether the outcome does not say how one of the grants ended.
+    /// Returns whether the outcome lacks the loss reason of a grant that has ended.
     fn lacks_reason(submitted: &Result<SubmitOutcome, SubmitError>) -> bool {
         let Ok(SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome)) = submitted else { return false };
         match outcome {
@@ -72,21 +73,20 @@ fn ended_without_reason(lock: &ReleaseOutcome) -> bool {
     !lock.released && !lock.still_held && lock.reason.is_none()
 }
 
-/// A release that was submitted and not answered.
+/// A submitted release whose response has not been built yet.
 #[derive(Debug)]
 pub(crate) struct PendingRelease {
-    /// Whether the request had a list of locks.
+    /// Whether the request used the `locks` field.
     has_lock_list: bool,
     grants: ReleaseTargets,
 }
 
 impl PendingRelease {
-    /// Whether the answer needs [`Calls::release_response_with_reasons`].
+    /// Returns whether the response must be built with [`CallHandler::release_response_with_reasons`].
     pub(crate) fn lacks_reason(submitted: &Result<SubmitOutcome, SubmitError>) -> bool {
         ReleaseTargets::lacks_reason(submitted)
     }
 
-    /// The answer to the caller.
     pub(crate) fn into_response(
         self,
         submitted: Result<SubmitOutcome, SubmitError>,
@@ -101,11 +101,11 @@ impl PendingRelease {
     }
 }
 
-/// Determines what an earlier attempt of a release did, from the reasons for which its grants ended.
+/// Infers the effect of an earlier attempt of a release from the loss reasons of its grants.
 pub(super) fn resolve_release(submitted: SubmitOutcome) -> Result<Outcome, SubmitError> {
     match submitted {
         SubmitOutcome::Ambiguous(Outcome::Released(mut locks)) => {
-            // If one is still held, no attempt released anything.
+            // If any grant is still held, no attempt released anything.
             if !locks.iter().any(|lock| lock.still_held) {
                 locks.iter_mut().for_each(|lock| attribute_to_first_attempt(lock, LossReason::Released));
             }
@@ -119,7 +119,8 @@ pub(super) fn resolve_release(submitted: SubmitOutcome) -> Result<Outcome, Submi
     }
 }
 
-/// Of a command that was sent twice: a grant that the second send finds ended for `reason` was ended by the first.
+/// Marks a grant as released if a resent command found that it had ended for `reason`, because the first attempt must
+/// have ended it.
 fn attribute_to_first_attempt(lock: &mut ReleaseOutcome, reason: LossReason) {
     if !lock.released && lock.reason == Some(reason) {
         (lock.released, lock.reason) = (true, None);
@@ -127,7 +128,6 @@ fn attribute_to_first_attempt(lock: &mut ReleaseOutcome, reason: LossReason) {
 }
 
 impl CallHandler {
-    /// Checks a request to release locks.
     pub(crate) fn validate_release(
         &self,
         mut message: v1::ReleaseRequest,
@@ -137,12 +137,12 @@ impl CallHandler {
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let locks = validate::releases(&message)?;
         let grants = ReleaseTargets::new(&locks, &self.node.state());
-        // For one lock it makes no difference.
+        // The flag has no effect on a single lock.
         let all_or_nothing = message.all_or_nothing && locks.len() > 1;
         Ok((Release { namespace, locks, all_or_nothing }, PendingRelease { has_lock_list, grants }))
     }
 
-    /// Adds the reasons that an outcome lacks, by the recent events of this node.
+    /// Fills in missing loss reasons from this node's recent events.
     pub(super) async fn fill_loss_reasons(
         &self,
         grants: &ReleaseTargets,
@@ -153,12 +153,12 @@ impl CallHandler {
             return submitted;
         }
         let mut submitted = submitted?;
-        // This node may not have applied yet what the leader has.
+        // This node may lag behind the leader.
         let is_caught_up = self.read_barrier(time).await.is_ok();
         let LossReasons { reasons, complete_after } = self.hub.loss_reasons(grants.tokens.as_slice()).await;
         let outcome = match &mut submitted {
             SubmitOutcome::Certain(outcome) => outcome,
-            // The state would remember a release by the earlier attempt.
+            // The state would have recorded a release by the earlier attempt.
             SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) if grants.tracks_releases => outcome,
             // The events cover everything since the first attempt.
             SubmitOutcome::Ambiguous(outcome) if is_caught_up && complete_after.index <= grants.applied_at_submit => {
@@ -177,7 +177,7 @@ impl CallHandler {
         Ok(submitted)
     }
 
-    /// Answers a release of a stream whose outcome lacks a reason.
+    /// Builds the response to a release on a stream, after filling in missing loss reasons.
     pub(crate) async fn release_response_with_reasons(
         &self,
         release: PendingRelease,
@@ -188,7 +188,7 @@ impl CallHandler {
         release.into_response(submitted)
     }
 
-    /// Releases locks by their tokens.
+    /// Releases locks by fencing token.
     pub(crate) async fn release(
         &self,
         message: v1::ReleaseRequest,
@@ -204,7 +204,6 @@ impl CallHandler {
         pending.into_response(submitted)
     }
 
-    /// Ends a grant by force.
     pub(crate) async fn force_release(
         &self,
         message: v1::ForceReleaseRequest,

@@ -1,7 +1,7 @@
-//! Renewals of all callers of this node, many in one command.
+//! Batches the renewals of all clients on this node.
 //!
-//! All renewals that arrive while a command is on its way go into the next one. A command has one caller, so those of
-//! several callers become several commands, which go out together.
+//! Renewals that arrive while a command is in flight go into the next batch. A command has a single principal, so a
+//! batch is split into one command per principal, and these are submitted concurrently.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use tokio_util::sync::CancellationToken;
 use super::submit::Submit;
 use crate::error::CallError;
 
-/// Calls that wait for the next command.
+/// Maximum number of calls that wait for the next batch.
 const QUEUED_MAX: usize = 16_384;
-/// Commands that are on their way at the same time. One per [`BATCH_WAIT_MAX`] covers a commit that takes a second.
+/// Maximum number of batches in flight. At one per [`BATCH_WAIT_MAX`], this covers a commit latency of one second.
 const IN_FLIGHT_MAX: usize = 20;
-/// A command that takes longer does not hold up the next one. Its leader may have died.
+/// Maximum time that a batch in flight delays the next one. Its leader may have failed.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// Where calls leave their renewals. Cheap to clone.
+/// Handle for submitting renewals to the batching task. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct RenewalBatcher(mpsc::Sender<RenewalJob>);
 
@@ -47,7 +47,7 @@ impl RenewalBatcher {
         Self(sender)
     }
 
-    /// Renews at most [`RENEWALS_MAX`] leases, each for itself. The answers are in the order of the leases.
+    /// Renews up to [`RENEWALS_MAX`] leases independently of each other. The results are in the same order as `leases`.
     pub(crate) async fn renew(
         &self,
         principal: Option<Principal>,
@@ -66,7 +66,7 @@ impl RenewalBatcher {
         }
         match tokio::time::timeout_at(deadline, reply_rx).await {
             Ok(Ok(reply)) => reply,
-            // The node is stopping, or the time is up. The renewal may be in a command that was sent.
+            // The node is shutting down, or the deadline has passed. The renewal may already have been submitted.
             Ok(Err(_)) | Err(_) => Err(CallError::Submit(SubmitError::OutcomeUnknown)),
         }
     }
@@ -97,7 +97,7 @@ async fn run<S: Submit>(node: S, mut jobs: mpsc::Receiver<RenewalJob>, stop: Can
     }
 }
 
-/// As many calls as fit into one command, oldest first. Calls whose callers have gone are left out.
+/// Takes as many calls as fit in one command, oldest first. Drops calls that have been aborted.
 fn take_batch(waiting: &mut Vec<RenewalJob>) -> Vec<RenewalJob> {
     let mut leases = 0;
     let job_count = waiting
@@ -112,7 +112,7 @@ fn take_batch(waiting: &mut Vec<RenewalJob>) -> Vec<RenewalJob> {
     batch
 }
 
-/// Sends the renewals of one batch, and waits for all answers.
+/// Submits a batch as one command per principal, and waits for all outcomes.
 async fn send_batch<S: Submit>(node: S, batch: Vec<RenewalJob>) {
     let has_single_principal = batch.iter().all(|job| job.principal == batch[0].principal);
     if has_single_principal {
@@ -125,7 +125,7 @@ async fn send_batch<S: Submit>(node: S, batch: Vec<RenewalJob>) {
     join_all(by_principal.into_values().map(|jobs| send_command(&node, jobs))).await;
 }
 
-/// Sends renewals of one caller.
+/// Submits the renewals of one principal.
 async fn send_command<S: Submit>(node: &S, batch: Vec<RenewalJob>) {
     let Some(first) = batch.first() else { return };
     let principal = first.principal;
@@ -170,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers each lease with its number as the time left, once the gate lets a command through.
+    /// A fake node that reports each lease's id as its remaining TTL. Each command waits for a permit from `gate`.
     #[derive(Clone)]
     struct EchoNode {
         gate: Arc<Semaphore>,

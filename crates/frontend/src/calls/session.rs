@@ -1,4 +1,5 @@
-//! Opens and reads sessions, which are leases that clients open themselves. `lease` renews and closes them.
+//! Opens and reads sessions, which are leases that clients create explicitly. The `lease` module renews and closes
+//! them.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{LeaseId, OpenSession, Operation, Outcome, Rejection, Role};
@@ -10,13 +11,13 @@ use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::{convert, validate};
 
-/// Sessions that are read while the tables are locked. Each lists its grants, and apply waits meanwhile.
+/// Number of sessions to read per acquisition of the state lock, which blocks apply. Each session includes its grants.
 const SESSIONS_PER_CHUNK: usize = 16;
-/// The length of a session's id as text.
+/// Length of a session id in hexadecimal digits.
 const ID_DIGITS: usize = 32;
 
 impl CallHandler {
-    /// Opens a session. It may be open already, by an earlier send of the call.
+    /// Opens a session. Also succeeds if an earlier attempt has already opened it.
     pub(crate) async fn open_session(
         &self,
         message: v1::OpenSessionRequest,
@@ -37,7 +38,6 @@ impl CallHandler {
         }
     }
 
-    /// One session.
     pub(crate) async fn get_session(
         &self,
         message: v1::GetSessionRequest,
@@ -45,7 +45,8 @@ impl CallHandler {
         client: ClientContext,
     ) -> Result<v1::GetSessionResponse, CallError> {
         let id = validate::session_id("session", &message.session)?;
-        // This node may not know yet that the caller was let in.
+        // If a stale read would be denied, use the barrier: this node may not have applied the client's access grant
+        // yet.
         let stale = message.stale && client.check_authenticated(&self.node.state()).is_ok();
         let clock = if stale { None } else { self.read_barrier(time).await? };
         let (view, end_reason, revision) = {
@@ -65,7 +66,7 @@ impl CallHandler {
         })
     }
 
-    /// A page of the sessions of a namespace.
+    /// Returns a page of the sessions in a namespace.
     pub(crate) async fn list_sessions(
         &self,
         message: v1::ListSessionsRequest,
@@ -78,7 +79,7 @@ impl CallHandler {
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let mut page = Page::new(size);
         while let Some(chunk_size) = page.next_chunk_size(SESSIONS_PER_CHUNK) {
-            // One more than wanted tells whether a page follows.
+            // Fetch one extra session to detect whether more follow.
             let (views, passed) = {
                 let state = self.authorized_state(&client, &namespace)?;
                 (state.sessions(&namespace, after, chunk_size + 1), elapsed_ms(&state, clock))
@@ -98,8 +99,8 @@ impl CallHandler {
     }
 }
 
-/// The session after which a page begins. The token has only the first half of an id that its caller may not see.
-/// Ids are random, so no two share a half.
+/// Returns the session id after which a page starts. If the client may not see that id, the token contains only its
+/// first half. Ids are random, so that half is unique.
 fn decode_page_token(token: &str) -> Result<Option<LeaseId>, CallError> {
     let Some(mut id) = pages::decode_token(token)? else { return Ok(None) };
     if id.len() == ID_DIGITS / 2 {

@@ -1,12 +1,11 @@
-//! The part of the node that background tasks need, so that their tests can do without a node.
+//! The subset of the node's interface that background tasks use, so that they can be tested without a node.
 
 use leasehold_consensus::{Node, SubmitError, SubmitOutcome};
 use leasehold_state_machine::{Operation, Outcome, Principal, RenewOutcome};
 use tokio::time::Instant;
 
-/// Submits operations.
 pub(crate) trait Submit: Clone + Send + Sync + 'static {
-    /// See [`Node::submit_as`]. Without a caller, it is an operation of this node itself, or of an unnamed client.
+    /// See [`Node::submit_as`]. `principal` is `None` for operations of the node itself and of anonymous clients.
     fn submit(
         &self,
         principal: Option<Principal>,
@@ -23,7 +22,8 @@ impl Submit for Node {
         deadline: Instant,
     ) -> Result<Outcome, SubmitError> {
         match self.submit_as(principal, operation, deadline).await? {
-            // A lease that has ended is gone whatever an earlier attempt did. It must not fail the whole batch.
+            // A lease that has ended is gone regardless of what an earlier attempt did. It must not fail the whole
+            // batch.
             SubmitOutcome::Ambiguous(Outcome::Renewed(leases))
                 if leases
                     .iter()

@@ -1,4 +1,4 @@
-//! How long a call may take: its caller's deadline, or the bounds of the node.
+//! The deadlines of a call, derived from the client's timeout and the node's limits.
 
 use std::time::Duration;
 
@@ -8,23 +8,24 @@ use tonic::metadata::MetadataMap;
 
 use crate::options::FrontendOptions;
 
-/// A call ends up to so much before its caller's deadline. The answer then still arrives, and says what happened.
+/// A call ends up to this long before the client's deadline, so that the response still arrives in time to report what
+/// happened.
 const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
-/// The deadlines of one call. None is later than the option `call_max` allows.
+/// The deadlines of one call. All of them are capped by the `call_max` option.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallTiming {
     started_at: Instant,
-    /// The caller's deadline. None: the caller set none, or `bound` is earlier.
+    /// `None` if the client set no deadline, or if `max_deadline` is earlier.
     client_deadline: Option<Instant>,
-    /// The deadline of commands and reads of a call without `caller`.
+    /// The deadline for commands and reads if there is no `client_deadline`.
     default_deadline: Instant,
-    /// The deadline of everything.
+    /// The upper bound for the whole call, including waits.
     max_deadline: Instant,
 }
 
 impl CallTiming {
-    /// A call that begins now. `timeout` is what its caller allows.
+    /// Starts timing a call with the client's `timeout`.
     pub(crate) fn start(timeout: Option<Duration>, options: &FrontendOptions) -> Self {
         let now = deadline_after(Duration::ZERO);
         let exceeds_max = timeout.is_some_and(|timeout| timeout >= options.call_max);
@@ -38,7 +39,7 @@ impl CallTiming {
         }
     }
 
-    /// A unary call that begins now. Its metadata `grpc-timeout` says what the caller allows.
+    /// Starts timing a unary call, using the timeout in its `grpc-timeout` metadata.
     pub(crate) fn from_metadata(metadata: &MetadataMap, options: &FrontendOptions) -> Self {
         let timeout = metadata.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
         Self::start(timeout, options)
@@ -48,23 +49,23 @@ impl CallTiming {
         self.started_at
     }
 
-    /// When a command or a read must be done.
+    /// Returns the deadline for commands and reads.
     pub(crate) fn deadline(&self) -> Instant {
         self.client_deadline.unwrap_or(self.default_deadline)
     }
 
-    /// When a wait must be over, in any case.
+    /// Returns the deadline for waiting in a queue.
     pub(crate) fn wait_deadline(&self) -> Instant {
         self.client_deadline.unwrap_or(self.max_deadline)
     }
 
-    /// Whether the caller's deadline ends the wait, and not the bound of the node.
+    /// Returns whether waits are limited by the client's deadline rather than by `call_max`.
     pub(crate) fn has_client_deadline(&self) -> bool {
         self.client_deadline.is_some()
     }
 }
 
-/// Reads `grpc-timeout`: at most eight digits and a unit.
+/// Parses a `grpc-timeout` value: up to eight digits followed by a unit.
 fn parse_timeout(value: &str) -> Option<Duration> {
     let unit_index = value.len().checked_sub(1)?;
     let digits = value.get(..unit_index)?;

@@ -10,7 +10,7 @@ use crate::error::CallError;
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// Replaces the value on a grant, by token and version.
+    /// Replaces the value of a grant if the fencing token and version match.
     pub(crate) async fn set_value(
         &self,
         message: v1::SetValueRequest,
@@ -27,8 +27,8 @@ impl CallHandler {
         let set = SetValue { namespace, name, token, version, value };
         let submitted = self.node.submit_as(client.principal, Operation::SetValue(set), time.deadline()).await?;
         let outcome = match submitted {
-            // At the next version, `apply` would have recognized the value of an earlier attempt. At a later one,
-            // another call may have replaced it.
+            // Up to the next version, the conflict is certain, because `apply` would have recognized the value of an
+            // earlier attempt. At a later version, another call may have replaced that value.
             SubmitOutcome::Ambiguous(
                 outcome @ Outcome::ValueSet(SetValueOutcome::Conflict { version: current_version }),
             ) if current_version <= version.saturating_add(1) => outcome,

@@ -1,4 +1,4 @@
-//! The acquires that wait on this node. What the node applies ends their waits (M29).
+//! The queued acquires that this node serves. Their waits end when the node applies the corresponding events (M29).
 //!
 //! # When the leader fails
 //!
@@ -24,35 +24,37 @@ use leasehold_state_machine::{
 use super::registry::{CallRegistry, RegisteredCall, RegistryTable};
 use crate::error::CallError;
 
-/// What ended a wait.
+/// The reason why a wait ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WaitEnd {
-    /// The locks are held.
     Granted(GrantOutcome),
     /// The wait's deadline passed.
     Expired,
-    /// The request was cancelled, its session ended, or it had been granted and lost since.
+    /// The request was canceled, its session ended, or it was granted and the grant has since been lost.
     Ended(EndedOutcome),
-    /// A later attempt counts now.
-    Superseded { by: Attempt },
-    /// No leader was known for too long.
+    /// A later attempt of the same request has replaced this one.
+    Superseded {
+        by: Attempt,
+    },
+    /// The node has been without a leader for too long.
     NoLeader,
-    /// The node is stopping.
+    /// The node is shutting down.
     Stopping,
 }
 
-/// The waiting calls of a node, by request id. A call registers before it submits, so it misses nothing.
+/// The waiting calls on this node, by request id and attempt. A call registers before it submits its command, so it
+/// cannot miss an event.
 pub(crate) type WaitRegistry = CallRegistry<(RequestId, Attempt), WaitEnd>;
 pub(crate) type RegisteredWait = RegisteredCall<(RequestId, Attempt), WaitEnd>;
 
 impl RegistryTable<(RequestId, Attempt), WaitEnd> {
-    /// The attempt of the call that waits for a request. There is at most one.
+    /// Returns the attempt of the call that is registered for `request`. There is at most one such call.
     fn attempt_of(&self, request: RequestId) -> Option<Attempt> {
         self.first_key_in((request, 0)..=(request, Attempt::MAX)).map(|(_, attempt)| attempt)
     }
 
-    /// Takes in what happened to `attempt` of a request. An earlier attempt than the registered one does not matter,
-    /// and a later one supersedes it.
+    /// Handles an event for one attempt of a request. An attempt earlier than the registered one is ignored, and a
+    /// later one supersedes it.
     fn record_attempt(&mut self, request: RequestId, attempt: Attempt, end: impl FnOnce() -> Option<WaitEnd>) {
         let Some(registered_attempt) = self.attempt_of(request) else { return };
         if attempt > registered_attempt {
@@ -65,8 +67,8 @@ impl RegistryTable<(RequestId, Attempt), WaitEnd> {
     }
 }
 
-/// The end of a wait whose event this node missed, because events were skipped or an answer was lost. An expiry can be
-/// that of the wait or of its session. If it was the session's, the next attempt is told so.
+/// Determines how a wait ended when this node missed the event, because a snapshot skipped it or a response was lost.
+/// An expiry may be that of the wait or of its session. If the session expired, the next attempt reports that.
 pub(super) fn wait_end_from_outcome(ended: EndedOutcome) -> WaitEnd {
     match ended {
         EndedOutcome { reason: LossReason::Expired, token: None } => WaitEnd::Expired,
@@ -75,7 +77,8 @@ pub(super) fn wait_end_from_outcome(ended: EndedOutcome) -> WaitEnd {
 }
 
 impl WaitRegistry {
-    /// Registers a call. This ends an earlier call of the same request, unless that has a later attempt (M21).
+    /// Registers a call, superseding any earlier call for the same request. Fails if that call has a later attempt
+    /// (M21).
     pub(crate) fn register(
         self: &Arc<Self>,
         request: RequestId,
@@ -91,7 +94,7 @@ impl WaitRegistry {
         })
     }
 
-    /// Takes in the events of one entry.
+    /// Ends the waits that are affected by the events of an applied entry.
     pub(crate) fn on_applied(&self, events: &[Event]) {
         self.for_each_event(events, |table, event| match &event.kind {
             EventKind::Granted { request, attempt, granted, owner: _ } => {
@@ -113,13 +116,13 @@ impl WaitRegistry {
         });
     }
 
-    /// Looks every call up, after a snapshot whose events were skipped.
+    /// Checks every registered call against the state, after a snapshot has skipped events.
     pub(crate) fn reset(&self, state: &StateMachine) {
         let mut table = self.table.lock();
         let requests: Vec<RequestId> = table.calls.keys().map(|((request, _), _)| *request).collect();
         for request in requests {
             match state.request(request) {
-                // The acquire is still on its way, or its call will time out.
+                // Either the acquire is still in flight, or its call will time out.
                 RequestView::Unknown => {}
                 RequestView::Waiting { attempt } => table.record_attempt(request, attempt, || None),
                 RequestView::Granted { attempt, granted } => {
@@ -134,9 +137,8 @@ impl WaitRegistry {
 }
 
 impl RegisteredWait {
-    /// What ended the wait.
     pub(crate) async fn wait_for_end(&mut self) -> WaitEnd {
-        // The sender leaves the table only after it was used.
+        // A sender is only removed from the table to send a message, so the fallback is not expected.
         (&mut self.receiver).await.unwrap_or(WaitEnd::Stopping)
     }
 }

@@ -1,4 +1,4 @@
-//! Waits against hand-made events.
+//! Tests of the wait registry with synthetic events.
 
 use leasehold_state_machine::{
     Acquire, Batch, BootstrapCluster, ClusterId, Command, EntryId, LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest,
@@ -25,7 +25,6 @@ fn queued_event(attempt: Attempt) -> Event {
     event(EventKind::Queued { request: REQUEST, attempt, locks: vec![], owner: "me".into(), lease: None })
 }
 
-/// Whether the wait has ended, without waiting for it.
 fn try_recv_end(wait: &mut RegisteredWait) -> Option<WaitEnd> {
     wait.receiver.try_recv().ok()
 }
@@ -118,7 +117,8 @@ fn leader_loss_ends_waits_but_accepts_new_ones() {
     assert!(waits.register(REQUEST, 2).is_ok());
 }
 
-/// A machine that was brought up by a snapshot: `REQUEST` holds a lock in it, and no event tells of that.
+/// Returns a state machine as if restored from a snapshot: `REQUEST` holds a lock, but no event was delivered for the
+/// grant.
 fn snapshot_with_grant() -> StateMachine {
     let command = |operation| Command { principal: None, not_after: None, operation };
     let bootstrap =

@@ -1,4 +1,4 @@
-//! Begins watches, and ends those whose callers have lost the right to them.
+//! Starts watches, and ends them when their clients lose read access.
 
 use std::sync::Arc;
 
@@ -17,25 +17,25 @@ use crate::quota::SharePermit;
 use crate::validate;
 use crate::watch::{EventHub, WatchFilter, WatchTarget, WatchThrottle, Watcher};
 
-/// A watch of one caller.
+/// A watch whose client is reauthorized whenever permissions change.
 pub(crate) struct AuthorizedWatch {
     watcher: Watcher,
     node: Node,
     client: ClientContext,
     scope: WatchScope,
-    /// Changes with each change of anybody's rights.
+    /// Changes whenever any principal's permissions change.
     access_version: Receiver<u64>,
     hub: Arc<EventHub>,
     throttle: WatchThrottle,
-    /// The next message waits until then.
+    /// Set by the throttle to delay the next message.
     paused_until: Option<Instant>,
     _share: SharePermit,
 }
 
-/// What the caller must have a right to.
+/// Determines which permission a watch requires.
 enum WatchScope {
     Namespace(String),
-    /// Who knows the id of a session that has ended, or of one that is yet to come, may watch for it.
+    /// A session that has ended or is not open yet. Any authenticated client that has its id may watch it.
     Session,
 }
 
@@ -54,7 +54,7 @@ impl WatchScope {
 }
 
 impl CallHandler {
-    /// Begins a watch. `time` bounds only its beginning.
+    /// Starts a watch. `time` limits only the setup, not the watch itself.
     pub(crate) async fn watch(
         &self,
         message: v1::WatchRequest,
@@ -63,7 +63,7 @@ impl CallHandler {
     ) -> Result<AuthorizedWatch, CallError> {
         self.check_health()?;
         let (filter, after) = validate::watch(message)?;
-        // Both begin before the first revision is known, so that the watch misses nothing meanwhile.
+        // Subscribe to both before determining the start revision, so that nothing is missed in between.
         let access_version = self.hub.access_version();
         let mut watcher = Watcher::register(&self.hub, filter.clone(), self.options.watch_progress)?;
         let after = match after {
@@ -78,7 +78,7 @@ impl CallHandler {
         };
         let mut scope = WatchScope::from_filter(&filter, &self.node.state());
         if scope.authorize(&client, &self.node.state()).is_err() {
-            // This node may not know yet that the caller was let in.
+            // This node may not have applied the client's access grant yet.
             self.read_barrier(time).await?;
             let state = self.node.state();
             scope = WatchScope::from_filter(&filter, &state);
@@ -92,8 +92,9 @@ impl CallHandler {
         Ok(AuthorizedWatch { watcher, node, client, scope, access_version, hub, throttle, paused_until: None, _share })
     }
 
-    /// Waits until this node has applied the entry of a revision that another node told. Refuses a revision that the
-    /// log does not reach: it is from another log, and its number will mean something else in this one.
+    /// Waits until this node has applied a revision that the client may have received from another node. Rejects a
+    /// revision beyond the end of the log: it comes from a different log, and would refer to a different entry in this
+    /// one.
     async fn wait_until_applied(&self, after: Revision, time: CallTiming) -> Result<(), CallError> {
         if *self.node.applied().borrow() < after.index {
             self.read_barrier(time).await?;
@@ -104,10 +105,10 @@ impl CallHandler {
 }
 
 impl AuthorizedWatch {
-    /// The next message. No event is lost if the future is dropped before it resolves.
+    /// Returns the next message. No event is lost if the future is dropped before it resolves.
     pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CallError> {
         if let Some(until) = self.paused_until {
-            // Even if the pause is over: a watch that always has events must let other tasks run.
+            // Yield even if the pause is over, so that a watch that always has events does not starve other tasks.
             tokio::task::yield_now().await;
             tokio::select! {
                 biased;
@@ -122,8 +123,8 @@ impl AuthorizedWatch {
                 message = self.watcher.next() => break message?,
             }
         };
-        // A change of rights is told before the events that follow it. So none of them is in the message unless this
-        // sees the change.
+        // A permission change is published before the events that follow it. If the message contains such events, this
+        // check therefore sees the change.
         if self.access_version.has_changed().unwrap_or_default() {
             self.access_version.mark_unchanged();
             self.reauthorize()?;

@@ -1,4 +1,4 @@
-//! Who may use the cluster.
+//! Converts access entries to protobuf messages.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{AccessEntry, LogTime, Role};

@@ -1,4 +1,4 @@
-//! Outcomes of acquires, releases, cancels and new values.
+//! Converts the outcomes of acquires, releases, cancels and value updates to protobuf messages.
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
@@ -18,7 +18,7 @@ pub(crate) fn granted(granted: GrantOutcome) -> v1::AcquireResponse {
     response(AcquireResult::Granted(v1::Granted {
         lease: granted.lease.to_string(),
         grants: grants(&granted.grants),
-        // A client counts its time from the send of its request, and this one was sent before a wait (M50).
+        // A client measures the TTL from when it sent the request, which in this case was before the wait (M50).
         ttl_ms: if granted.confirm { 0 } else { granted.left_ms },
         confirm: granted.confirm,
         forced: granted.forced,
@@ -72,7 +72,7 @@ pub(crate) fn cancelled(cancelled: CancelOutcome) -> v1::CancelAcquireResponse {
     response
 }
 
-/// `listed`: the request had a list of locks, so the answer has one.
+/// Builds a release response. Per-lock results are included only if the request had a list of locks.
 pub(crate) fn released(locks: &[ReleaseOutcome], has_lock_list: bool) -> v1::ReleaseResponse {
     let first_ended = locks.iter().find(|lock| !lock.released && !lock.still_held);
     let to_message = |lock: &ReleaseOutcome| v1::ReleasedLock {

@@ -1,4 +1,4 @@
-//! The status of the cluster.
+//! Converts the cluster status to protobuf messages.
 
 use leasehold_consensus::{ClusterStatus, LevelChange, NodeState, Role};
 use leasehold_proto::v1;
@@ -21,7 +21,7 @@ pub(crate) fn cluster_status(status: ClusterStatus) -> v1::StatusResponse {
     }
 }
 
-/// `last` is the last entry that any node has applied.
+/// `highest_applied` is the highest index that any node has applied.
 fn node_status(node: NodeState, highest_applied: u64) -> v1::NodeStatus {
     let catching_up = node.catch_up_percent(highest_applied);
     let role = match node.role {

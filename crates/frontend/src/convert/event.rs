@@ -1,13 +1,13 @@
-//! Events of the log, as watches tell them.
+//! Converts state machine events to watch events.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{Event, EventKind, LeaseId, LossReason};
 
 use super::{WireMode, loss_reason, revision, wire_mode};
 
-/// Appends what a watch tells of an event: one message for each lock whose name is `wanted`.
+/// Appends one watch event for each lock of `event` whose name passes `name_filter`.
 ///
-/// Events about a session have no name. A lease that is no session shows in the events of its grants.
+/// Session events have no lock name. Leases other than sessions appear only in the events of their grants.
 pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> bool, out: &mut Vec<v1::WatchEvent>) {
     let base = |kind: v1::EventType| v1::WatchEvent {
         revision: Some(revision(event.revision)),

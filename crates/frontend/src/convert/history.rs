@@ -1,11 +1,11 @@
-//! Entries of the history of a lock.
+//! Builds the entries of a lock's history.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{FencingToken, Mode};
 
 use super::{WireMode, wire_mode};
 
-/// An entry without times or outcome.
+/// Returns an entry whose times and outcome are not set.
 pub(crate) fn history_entry(token: Option<FencingToken>, owner: &str, mode: Option<Mode>) -> v1::HistoryEntry {
     let WireMode { mode, permits, limit } = mode.map(wire_mode).unwrap_or_default();
     let token = token.map_or(0, |token| token.0);

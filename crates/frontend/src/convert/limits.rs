@@ -1,9 +1,9 @@
-//! Limits, with how much of them is used.
+//! Converts limits and their usage to protobuf messages.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{ClusterUsage, Limit, LimitRange, LimitUnit};
 
-/// A limit of namespaces. Its caller adds how much is used.
+/// Converts a per-namespace limit. The caller fills in the usage.
 pub(crate) fn namespace_limit(limit: Limit, value: u64, default_value: u64, is_overridden: bool) -> v1::LimitInfo {
     let LimitRange { lowest, highest, .. } = limit.range();
     let unit = match limit.unit() {
@@ -24,7 +24,7 @@ pub(crate) fn namespace_limit(limit: Limit, value: u64, default_value: u64, is_o
     }
 }
 
-/// A limit of the whole cluster, which nobody can change.
+/// Converts a fixed cluster-wide limit.
 pub(crate) fn cluster_limit(limit: ClusterUsage) -> v1::LimitInfo {
     let ClusterUsage { limit: name, used, max } = limit;
     v1::LimitInfo {

@@ -1,4 +1,4 @@
-//! Locks and tokens, for reads.
+//! Converts views of locks and fencing tokens to protobuf messages.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{GrantView, HolderView, LockView, TokenView, WaiterView};
@@ -6,11 +6,11 @@ use prost::Message;
 
 use super::{WireMode, loss, loss_reason, saturating_u32, wire_mode};
 
-/// The list of a lock's holders ends after so many bytes, and so does that of its waiters. Their numbers count all of
-/// them.
+/// The holder and waiter lists of a lock are each truncated at this size. `holder_count` and `waiter_count` still
+/// report the totals.
 const LIST_BYTES_MAX: usize = 512 * 1024;
 
-/// The first of `views`, as many as fit into an answer.
+/// Converts `views` until their encoded size reaches `LIST_BYTES_MAX`.
 fn convert_truncated<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> Vec<M> {
     let mut bytes = 0;
     let fits = |message: &M| {
@@ -21,7 +21,7 @@ fn convert_truncated<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> 
     views.into_iter().map(convert).take_while(fits).collect()
 }
 
-/// A lock without holder, waiter or record.
+/// Returns the view of a lock that has no holders, waiters or recorded loss.
 pub(crate) fn free_lock(namespace: String, name: String) -> LockView {
     LockView {
         namespace,
@@ -55,7 +55,7 @@ pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
     }
 }
 
-/// A lock that a principal holds, `passed_ms` after the view was taken.
+/// Converts a principal's grant, adjusting its times for the `elapsed_ms` since the view was taken.
 pub(crate) fn principal_lock(view: GrantView, elapsed_ms: u64) -> v1::PrincipalLock {
     let GrantView { namespace, name, holder: mut grant, waiter_count } = view;
     (grant.held_ms, grant.left_ms) = (grant.held_ms + elapsed_ms, grant.left_ms.saturating_sub(elapsed_ms));

@@ -1,4 +1,4 @@
-//! Makes messages from outcomes, views and events of the state machine.
+//! Converts outcomes, views and events of the state machine to protobuf messages.
 
 mod access;
 mod acquire;
@@ -23,7 +23,7 @@ pub(crate) use self::limits::{cluster_limit, namespace_limit};
 pub(crate) use self::lock::{check_token_response, free_lock, lock, principal_lock};
 pub(crate) use self::session::session;
 
-/// A mode as messages have it. Only [`Mode::Permits`] has permits and a limit.
+/// The wire representation of a mode. `permits` and `limit` are set only for [`Mode::Permits`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct WireMode {
     mode: i32,
@@ -61,7 +61,7 @@ pub(crate) fn revision(revision: Revision) -> v1::Revision {
     v1::Revision { index: revision.index, ordinal: revision.ordinal }
 }
 
-/// Counts have 32 bits on the wire. No table has nearly as many rows.
+/// Converts a count to its 32-bit wire type. Real counts are far below the maximum.
 fn saturating_u32(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }

@@ -1,4 +1,4 @@
-//! Sessions, for reads.
+//! Converts session views to protobuf messages.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{SessionGrantView, SessionView};

@@ -1,7 +1,7 @@
-//! Reads the bodies of HTTP requests: protobuf messages in JSON.
+//! Parses HTTP request bodies, which are protobuf messages in the JSON mapping.
 //!
-//! By the specification of that form, unknown fields are ignored, both spellings of a name are taken, null is the
-//! default, and a number may come as text.
+//! As that mapping specifies, unknown fields are ignored, field names may be camelCase or snake_case, null means the
+//! default value, and numbers may be quoted.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use super::error::DaprError;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct TryLock {
-    /// Ignored: the path names the store.
+    /// Ignored, because the store name is taken from the URL path.
     #[serde(alias = "store_name")]
     _store_name: Option<String>,
     #[serde(alias = "resource_id")]
@@ -36,7 +36,7 @@ struct Unlock {
     lock_owner: Option<String>,
 }
 
-/// An int32: a number, a number as text, or null.
+/// A protobuf `int32`, given as a number, a quoted number or null.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Int32(i32);
 
@@ -59,12 +59,12 @@ pub(super) fn parse_unlock(store_name: String, body: &[u8]) -> Result<dapr::Unlo
     })
 }
 
-/// Reads an object. No body at all is a message of defaults.
+/// Parses a JSON object. An empty body yields the default message.
 fn parse_object<'de, T: Default + Deserialize<'de>>(body: &'de [u8]) -> Result<T, DaprError> {
     match body.iter().find(|byte| !byte.is_ascii_whitespace()) {
         None if body.is_empty() => return Ok(T::default()),
         Some(b'{') => {}
-        // The derived code would take an array for the fields in their order.
+        // The derived `Deserialize` would also accept an array of positional fields.
         _ => return Err(DaprError::Malformed("expected a JSON object".into())),
     }
     serde_json::from_slice(body).map_err(|error| DaprError::Malformed(error.to_string()))
@@ -93,7 +93,7 @@ impl Visitor<'_> for Int32Visitor {
         i32::try_from(value).map(Int32).map_err(|_| E::invalid_value(de::Unexpected::Unsigned(value), &self))
     }
 
-    /// 1e1 and 15.0 are whole numbers too.
+    /// Accepts floats with an integer value, such as 1e1 and 15.0.
     fn visit_f64<E: de::Error>(self, value: f64) -> Result<Int32, E> {
         if value.fract() != 0.0 || value < f64::from(i32::MIN) || value > f64::from(i32::MAX) {
             return Err(E::invalid_value(de::Unexpected::Float(value), &self));
@@ -104,7 +104,7 @@ impl Visitor<'_> for Int32Visitor {
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<Int32, E> {
         let invalid = || E::invalid_value(de::Unexpected::Str(value), &self);
-        // Only what JSON reads as a number, without blanks around it.
+        // `serde_json` would skip surrounding whitespace, which is invalid here.
         if value.bytes().any(|byte| byte.is_ascii_whitespace()) {
             return Err(invalid());
         }

@@ -1,4 +1,4 @@
-//! The caller of a call: what it says of itself, and by which port it came.
+//! The identity of a Dapr client and the sources of its app id.
 
 use std::sync::Arc;
 
@@ -6,24 +6,24 @@ use super::error::LockFailure;
 use crate::auth;
 use crate::options::{AppIdSource, DaprStore, check_name_part};
 
-/// The header, or gRPC metadata, with the application.
+/// The HTTP header or gRPC metadata key that carries the app id.
 pub(super) const APP_ID_HEADER: &str = "dapr-app-id";
-/// The answer to a caller without a valid token.
+/// The error message for a missing or invalid token.
 pub(super) const UNAUTHENTICATED_MESSAGE: &str = "invalid api token";
 
 #[derive(Debug, Clone)]
 pub(crate) struct DaprClient {
     pub(super) identity: auth::ClientContext,
-    /// The application of its token.
+    /// The app id configured for the client's token.
     pub(super) token_app_id: Option<String>,
-    /// The application of its port.
+    /// The app id configured for the listener that the client connected to.
     pub(super) listener_app_id: Option<Arc<str>>,
-    /// The header, unchecked.
+    /// The raw app id header, not yet validated.
     pub(super) header_app_id: Option<Vec<u8>>,
 }
 
 impl DaprClient {
-    /// The application, by the rule of a store. None: the caller names none, and the store has no default.
+    /// Returns the app id from the source that `store` specifies, or else the store's default app id, if any.
     pub(super) fn app_id(&self, store: &DaprStore) -> Result<Option<String>, LockFailure> {
         let from = store.app_id_from;
         let app = match from {
@@ -35,7 +35,7 @@ impl DaprClient {
         Ok(app.or_else(|| store.app_id.clone()))
     }
 
-    /// The application in the header. An empty header counts as none.
+    /// Validates and returns the app id header. An empty header is treated as absent.
     pub(super) fn validated_header_app_id(&self) -> Result<Option<String>, LockFailure> {
         let invalid = |problem: String| LockFailure::InvalidAppId { from: AppIdSource::Header, problem };
         let Some(bytes) = self.header_app_id.as_ref().filter(|bytes| !bytes.is_empty()) else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! Errors as Dapr tells them: each has a code in JSON, an HTTP status and a gRPC status.
+//! Errors in Dapr's format. Each has a JSON error code, an HTTP status and a gRPC status.
 
 use axum::http::StatusCode;
 use tonic::{Code, Status};
@@ -6,13 +6,13 @@ use tonic::{Code, Status};
 use crate::error::{CallError, status};
 use crate::options::{AppIdSource, SEPARATOR};
 
-/// A message repeats at most so many characters of a caller's text.
+/// Maximum number of characters of client input to quote in an error message.
 const DISPLAYED_CHARS_MAX: usize = 64;
 
-/// Why a call failed. The variants are in the order of Dapr's checks.
+/// An error of the Dapr API. The variants are in the order in which Dapr checks for them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DaprError {
-    /// Only over HTTP.
+    /// Occurs only over HTTP.
     #[error("malformed request body: {0}")]
     Malformed(String),
     #[error("expiry_in_seconds must be at least 1 for store {store}")]
@@ -31,22 +31,29 @@ pub(crate) enum DaprError {
     Unlock(LockFailure),
 }
 
-/// Why a `TryLock` or an `Unlock` failed.
+/// The cause of a failed `TryLock` or `Unlock`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LockFailure {
-    /// The resource contains [`SEPARATOR`].
+    /// The resource id contains [`SEPARATOR`].
     ContainsSeparator,
-    /// The store needs an app-id, and the call has none.
-    MissingAppId { from: AppIdSource },
-    /// The app-id is not valid.
-    InvalidAppId { from: AppIdSource, problem: String },
-    /// A field is beyond a limit.
-    InvalidField { field: &'static str, problem: String },
-    /// The lock service failed.
+    /// The store requires an app id, and the call has none.
+    MissingAppId {
+        from: AppIdSource,
+    },
+    InvalidAppId {
+        from: AppIdSource,
+        problem: String,
+    },
+    /// A field exceeds a limit.
+    InvalidField {
+        field: &'static str,
+        problem: String,
+    },
+    /// The lock service returned an error.
     Call(CallError),
 }
 
-/// A caller's text, as a message repeats it.
+/// Quotes client input for an error message, truncating it if necessary.
 pub(super) fn quote_truncated(text: &str) -> String {
     if text.chars().nth(DISPLAYED_CHARS_MAX).is_none() {
         return format!("{text:?}");
@@ -79,7 +86,7 @@ impl LockFailure {
     }
 }
 
-/// What Dapr calls a field of an `AcquireRequest`.
+/// Maps a field of `AcquireRequest` to its name in Dapr's API.
 fn dapr_field_name(field: &str) -> &str {
     match field {
         "locks[0].name" | "name" => "resource_id (including the store's prefix)",
@@ -90,7 +97,7 @@ fn dapr_field_name(field: &str) -> &str {
 }
 
 impl DaprError {
-    /// `errorCode` in the JSON.
+    /// Returns the `errorCode` of the JSON error body.
     pub(crate) fn error_code(&self) -> &'static str {
         match self {
             Self::Malformed(_)
@@ -104,7 +111,7 @@ impl DaprError {
         }
     }
 
-    /// The error of the lock service that is behind it.
+    /// Returns the underlying lock service error, if any.
     pub(super) fn call_error(&self) -> Option<&CallError> {
         match self {
             Self::TryLock(LockFailure::Call(error)) | Self::Unlock(LockFailure::Call(error)) => Some(error),
@@ -140,7 +147,7 @@ impl DaprError {
         Status::new(self.grpc_code(), self.to_string())
     }
 
-    /// The reason, for a counter.
+    /// Returns the result label for metrics.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::TryLock(LockFailure::Call(error)) | Self::Unlock(LockFailure::Call(error)) => status::reason(error),

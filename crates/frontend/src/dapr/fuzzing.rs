@@ -1,11 +1,11 @@
-//! For fuzz targets: what Dapr's API reads.
+//! Fuzz targets for the Dapr API's input parsing.
 
 use super::client::DaprClient;
 use super::{body, locks};
 use crate::metrics::Api;
 use crate::options::{DaprStore, KeyPrefix, SEPARATOR};
 
-/// Reads a body. Its message must come back when it is written as protobuf's JSON, and read again.
+/// Parses a request body and checks that the message survives a round trip through protobuf JSON.
 pub(crate) fn run_bodies(data: &[u8]) -> bool {
     let unlock = body::parse_unlock("store".into(), data);
     if let Ok(message) = &unlock {
@@ -31,7 +31,8 @@ pub(crate) fn body_seeds() -> Vec<Vec<u8>> {
     bodies.into_iter().map(|body| body.as_bytes().to_vec()).collect()
 }
 
-/// Makes a lock name from an application in a header and a resource. No two pairs may share a name.
+/// Builds lock names from an app id header and a resource id, and checks that distinct pairs cannot map to the same
+/// name.
 pub(crate) fn lock_names(text: &str) -> bool {
     let (app, resource) = text.split_once('\n').unwrap_or(("", text));
     let api = Api::DaprHttp;

@@ -23,7 +23,7 @@ pub(crate) struct DaprGrpcService {
     listener_app_id: Option<Arc<str>>,
 }
 
-/// The service on one port. `listener_app_id`: the application that connects there, if the port has one.
+/// Builds the service for one listener. `listener_app_id` is the app id configured for that listener, if any.
 pub(crate) fn grpc_service(locks: Arc<DaprLocks>, listener_app_id: Option<Arc<str>>) -> DaprServer<DaprGrpcService> {
     DaprServer::new(DaprGrpcService { locks, listener_app_id }).max_decoding_message_size(REQUEST_BYTES_MAX)
 }
@@ -68,7 +68,7 @@ fn fail<T>(tracked: TrackedCall, error: &DaprError) -> Result<Response<T>, Statu
     Err(error.to_grpc_status())
 }
 
-/// The result of an unlock, as Dapr numbers it.
+/// Converts the result of an unlock to Dapr's status code.
 pub(super) fn unlock_status(unlocked: UnlockOutcome) -> Unlock {
     match unlocked {
         UnlockOutcome::Released => Unlock::Success,
@@ -77,7 +77,7 @@ pub(super) fn unlock_status(unlocked: UnlockOutcome) -> Unlock {
     }
 }
 
-/// The result of an unlock, for a counter.
+/// Returns the metric label for the result of an unlock.
 pub(super) fn unlock_result_label(unlocked: UnlockOutcome) -> &'static str {
     match unlocked {
         UnlockOutcome::Released => "ok",
@@ -86,7 +86,7 @@ pub(super) fn unlock_result_label(unlocked: UnlockOutcome) -> &'static str {
     }
 }
 
-/// The result of a try, for a counter.
+/// Returns the metric label for the result of a try-lock.
 pub(super) fn try_lock_result_label(success: bool) -> &'static str {
     if success { "ok" } else { "held" }
 }

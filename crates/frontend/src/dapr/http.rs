@@ -31,12 +31,11 @@ use crate::auth::{self, TOKEN_HEADER, bearer_token};
 use crate::calls::{CallTiming, NodeHealth};
 use crate::metrics::Api;
 
-/// The body of a request has at most so many bytes.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-/// HTTP ends a call so much after its own deadline has passed.
+/// How long after a call's own deadline the HTTP layer times out the request.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
-/// Dapr's routes on one port.
+/// State shared by the Dapr routes of one listener.
 #[derive(Clone)]
 struct ListenerState {
     locks: Arc<DaprLocks>,
@@ -78,7 +77,7 @@ struct Component {
     capabilities: Vec<String>,
 }
 
-/// The routes on one port. `listener_app_id`: the application that connects there, if the port has one.
+/// Builds the routes for one listener. `listener_app_id` is the app id configured for that listener, if any.
 pub(crate) fn routes(locks: Arc<DaprLocks>, health: NodeHealth, listener_app_id: Option<Arc<str>>) -> Router {
     let request_timeout = locks.calls().options().call_default + TIMEOUT_MARGIN;
     let routes = Router::new()
@@ -90,7 +89,7 @@ pub(crate) fn routes(locks: Arc<DaprLocks>, health: NodeHealth, listener_app_id:
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, request_timeout))
         .with_state(ListenerState { locks, health, listener_app_id });
-    // The layer wraps a second copy of the routes, because a layer sees a request only after its route was chosen.
+    // A layer runs only after routing, so the rewritten path has to be routed by a second copy of the routes.
     let with_single_slashes =
         Router::new().fallback_service(routes.clone()).layer(map_request(remove_repeated_slashes));
     routes.fallback_service(with_single_slashes)
@@ -117,7 +116,7 @@ async fn remove_repeated_slashes(mut request: Request) -> Request {
     request
 }
 
-/// A caller without a good token.
+/// The client's token is missing or invalid.
 struct UnauthenticatedError;
 
 impl IntoResponse for UnauthenticatedError {
@@ -242,7 +241,7 @@ fn health_response(health: &NodeHealth, code: &'static str) -> Response {
     }
 }
 
-/// The store and the body of a request.
+/// Unwraps the store name and the body, mapping extractor rejections to Dapr errors.
 fn extract_store_and_body(
     store: Result<Path<String>, PathRejection>,
     body: Result<Bytes, BytesRejection>,
@@ -261,9 +260,10 @@ fn fail(tracked: TrackedCall, error: &DaprError) -> Response {
     (error.http_status(), Json(error_body)).into_response()
 }
 
-/// A response that calls `on_sent` when the connection takes the body. If it never does, `on_sent` is dropped uncalled.
+/// Builds a response that calls `on_sent` when the connection reads the body. If the body is never read, `on_sent` is
+/// dropped without being called.
 fn respond_with_callback(payload: &TryLockBody, on_sent: impl FnOnce() + Send + 'static) -> Response {
-    // This cannot fail: the answer has one bool.
+    // Serializing a single bool cannot fail.
     let json = Bytes::from(serde_json::to_vec(payload).unwrap_or_default());
     let headers =
         [(CONTENT_TYPE, HeaderValue::from_static("application/json")), (CONTENT_LENGTH, HeaderValue::from(json.len()))];

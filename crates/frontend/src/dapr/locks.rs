@@ -1,4 +1,4 @@
-//! Translates the calls of Dapr's lock API, the same for gRPC and HTTP.
+//! Translates Dapr lock API calls into native calls. Shared by gRPC and HTTP.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,42 +16,42 @@ use crate::error::CallError;
 use crate::options::{DaprOptions, DaprStore, DaprToken, KeyPrefix, SEPARATOR, lowercase_per_char};
 use crate::validate;
 
-/// The first part of all lock names.
 const LOCK_NAME_PREFIX: &str = "lock";
-/// The type of our stores in the metadata.
+/// The component type reported for each store in the metadata response.
 const COMPONENT_TYPE: &str = "lock.leasehold";
-/// The version of our stores in the metadata.
+/// The component version reported for each store in the metadata response.
 const COMPONENT_VERSION: &str = "v1";
 const MS_PER_SECOND: u64 = 1_000;
 
-/// Dapr's locks on one node.
+/// The transport-independent implementation of Dapr's lock API.
 pub(crate) struct DaprLocks {
     options: DaprOptions,
     calls: Arc<CallHandler>,
     node_id: u64,
 }
 
-/// A caller that may go on.
+/// The identity of a client that passed authentication.
 #[derive(Debug, Default)]
 pub(super) struct DaprIdentity {
     pub(super) principal: Option<Principal>,
-    /// The application of its token.
+    /// The app id configured for the client's token.
     pub(super) app: Option<String>,
 }
 
-/// The answer to a `TryLock`. Until it is handed out, dropping it gives up the lock.
+/// The outcome of a `TryLock`. Dropping it before it is delivered releases the lock.
 pub(crate) struct TryLockOutcome {
     success: bool,
     guard: Option<CancelGuard>,
 }
 
 impl TryLockOutcome {
-    /// Whether the lock was taken.
+    /// Returns whether the lock was acquired.
     pub(crate) fn success(&self) -> bool {
         self.success
     }
 
-    /// The answer. From here on, the expiry or an unlock ends the hold.
+    /// Disarms the cancel guard and returns whether the lock was acquired. The lock is then held until it expires or is
+    /// unlocked.
     pub(crate) fn deliver(self) -> bool {
         if let Some(guard) = self.guard {
             guard.disarm();
@@ -70,7 +70,7 @@ impl DaprLocks {
         &self.calls
     }
 
-    /// Whom a token names. None: this node knows at once that nobody has it.
+    /// Resolves a token to an identity. Returns `None` if this node can already determine that the token is invalid.
     pub(super) async fn authenticate(&self, presented: Option<&[u8]>, time: CallTiming) -> Option<DaprIdentity> {
         let presented = presented.unwrap_or_default();
         let tokens = &self.options.tokens;
@@ -82,7 +82,7 @@ impl DaprLocks {
         let principal =
             if presented.is_empty() { None } else { principal_for_token(presented, &self.calls.node().state()) };
         let is_accepted = match &principal {
-            // The command or the read will tell whether somebody has this token.
+            // The token is verified later, by the command or the read.
             _ if tokens.is_empty() => true,
             Some(principal) => self.calls.principal_exists(principal, time).await,
             None => false,
@@ -90,7 +90,7 @@ impl DaprLocks {
         is_accepted.then_some(DaprIdentity { principal, app: None })
     }
 
-    /// Takes a lock, if it is free.
+    /// Acquires a lock if it is free.
     pub(super) async fn try_lock(
         &self,
         client: &DaprClient,
@@ -118,14 +118,14 @@ impl DaprLocks {
         match response.result {
             Some(AcquireResult::Granted(_)) => Ok(TryLockOutcome { success: true, guard }),
             Some(AcquireResult::Held(_)) => Ok(TryLockOutcome { success: false, guard }),
-            // The command was resent, and the grant of its first attempt has ended since.
+            // The command was retried, and the grant from its first attempt has since ended.
             Some(AcquireResult::Ended(_)) => Err(to_dapr_error(SubmitError::OutcomeUnknown.into())),
-            // The others end waits, and this is a try-lock.
+            // The remaining results apply only to waits, and a try-lock never waits.
             _ => Err(to_dapr_error(CallError::UnexpectedOutcome { command: "Acquire" })),
         }
     }
 
-    /// Releases a lock, if the owner in the request holds it.
+    /// Releases a lock if the owner in the request holds it.
     pub(super) async fn unlock(
         &self,
         client: &DaprClient,
@@ -146,7 +146,7 @@ impl DaprLocks {
         unlocked.map_err(|error| DaprError::Unlock(LockFailure::Call(error)))
     }
 
-    /// The stores of this node, and the application that this caller counts as.
+    /// Returns the stores configured on this node and the client's effective app id.
     pub(super) fn metadata(&self, client: &DaprClient) -> dapr::GetMetadataResponse {
         let component = |store: &DaprStore| dapr::RegisteredComponents {
             name: store.name.clone(),
@@ -166,7 +166,7 @@ impl DaprLocks {
         }
     }
 
-    /// The store of a request. Checks the fields in the order in which Dapr does.
+    /// Validates the request fields in the same order as Dapr, and looks up the store.
     fn validate_and_find_store(&self, name: &str, resource: &str, owner: &str) -> Result<&DaprStore, DaprError> {
         if self.options.stores.is_empty() {
             return Err(DaprError::NotConfigured);
@@ -181,7 +181,7 @@ impl DaprLocks {
         store.ok_or_else(|| DaprError::StoreNotFound { store: quote_truncated(name) })
     }
 
-    /// The metadata of a grant: where its holder came from.
+    /// Builds the grant's metadata, which records the holder's API, store, app id and address.
     fn grant_metadata(&self, client: &DaprClient, store: &DaprStore, app: Option<&str>) -> String {
         let mut text = format!("{} store={}", client.identity.api.name(), store.name);
         if let Some(app) = app {
@@ -198,7 +198,7 @@ impl DaprLocks {
     }
 }
 
-/// The name of the lock that a resource of a store stands for.
+/// Maps a resource id in a store to a lock name.
 pub(super) fn lock_name(store: &DaprStore, app: Option<&str>, resource: &str) -> Result<String, LockFailure> {
     if resource.contains(SEPARATOR) {
         return Err(LockFailure::ContainsSeparator);
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!(lock_name(&store, None, "a||b"), Err(LockFailure::ContainsSeparator));
     }
 
-    /// The expected names are those that a sidecar makes of its component's `keyPrefix`.
+    /// The expected names are those that a Dapr sidecar derives from its component's `keyPrefix`.
     #[test]
     fn key_prefix_case_handling_matches_dapr_sidecar() {
         let mut store = DaprStore::with_dev_defaults("Locks");
@@ -254,8 +254,8 @@ mod tests {
             ("Team-A_1", "lock||team-a_1||Job"),
             (" Shared", "lock|| shared||Job"),
             ("ÄPFEL", "lock||äpfel||Job"),
-            // A sidecar lowers character by character. Lowering the whole text would change the last letter, and add a
-            // dot.
+            // A sidecar lowercases each character separately. Lowercasing the whole string would produce a final sigma
+            // in the first case and a combining dot in the second.
             ("ΌΣ", "lock||όσ||Job"),
             ("İ", "lock||i||Job"),
         ] {

@@ -1,14 +1,14 @@
-//! Dapr's distributed-lock API. Its clients talk to a node as they would to a sidecar.
+//! Dapr's distributed lock API. Clients connect to a node as they would to a sidecar.
 //!
-//! `grpc` and `http` read requests and write answers. [`Locks`] translates the calls of both into those of
-//! [`crate::calls`], and there is no lock logic here. Dapr names the holder, not a token, so an unlock goes by owner
-//! (M61).
+//! `grpc` and `http` decode requests and encode responses. [`DaprLocks`] translates both into [`crate::calls`], so
+//! there is no lock logic here. Dapr identifies the holder by owner and has no fencing token, so an unlock matches on
+//! the owner (M61).
 //!
-//! A lock that was taken is given up, unless its answer was handed out: over gRPC to the server, over HTTP when the
-//! connection takes the body.
+//! An acquired lock is released again unless its response is delivered. Over gRPC that means returned to the server,
+//! and over HTTP that the connection has read the body.
 //!
-//! `tests/tests/clients/dapr.rs` runs Dapr's published Python SDK against a cluster. It judges their holds by times and
-//! by fencing tokens, together with those of other clients.
+//! `tests/tests/clients/dapr.rs` runs Dapr's published Python SDK against a cluster. It checks the resulting holds,
+//! together with those of other clients, by their timestamps and fencing tokens.
 
 mod body;
 mod client;

@@ -1,4 +1,4 @@
-//! Counts and logs every call once, even if its caller does not wait for the answer.
+//! Counts and logs every call exactly once, even if the client disconnects before the response.
 
 use leasehold_state_machine::{DenialReason, Rejection};
 use tracing::debug;
@@ -7,7 +7,7 @@ use super::client::DaprClient;
 use super::error::DaprError;
 use crate::calls::CallTimer;
 
-/// A call that did not end yet.
+/// A call in progress.
 pub(super) struct TrackedCall {
     call: Option<CallTimer>,
     client: DaprClient,
@@ -55,7 +55,8 @@ impl TrackedCall {
 }
 
 impl Drop for TrackedCall {
-    /// The caller has gone, or the call took too long. [`Call`] counts itself as given up.
+    /// Logs a call that was abandoned because the client disconnected or the call timed out. [`Call`] records the
+    /// metric when it is dropped.
     fn drop(&mut self) {
         if self.call.is_some() {
             self.log("given_up", None);

@@ -1,5 +1,5 @@
-//! The error of a call, which all APIs share. [`status`] maps it to a gRPC code and a reason, and `reasons.txt`
-//! explains each reason for the reference.
+//! The call error type that all APIs share. [`status`] maps it to a gRPC code and a reason, and `reasons.txt` documents
+//! each reason for the reference manual.
 
 pub(crate) mod status;
 
@@ -8,95 +8,98 @@ use std::time::Duration;
 use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
 use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Rejection, Revision};
 
-/// Why a call failed. The `status` module says what each variant becomes on the wire.
+/// The reason why a call failed. The `status` module maps each variant to its wire representation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// A field of the request is invalid. Nothing was done.
+    /// A request field is invalid. The call had no effect.
     #[error("{field}: {problem}")]
     Invalid {
-        /// As in the .proto, for example `locks[0].name`.
+        /// The field path as in the .proto file, for example `locks[0].name`.
         field: String,
-        /// What is wrong, with the limit.
+        /// A description of the problem, including any limit that was exceeded.
         problem: String,
     },
-    /// The state machine refused the command. Nothing was done.
+    /// The state machine rejected the command. The call had no effect.
     #[error(transparent)]
     Rejected(Rejection),
-    /// The client lacks permission. Nothing was done.
+    /// The client lacks permission. The call had no effect.
     #[error(transparent)]
     Denied(Box<Denial>),
-    /// The command has no outcome.
+    /// Submitting the command did not produce an outcome.
     #[error(transparent)]
     Submit(SubmitError),
     /// A linearizable read was not possible.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// This node is behind the log, and takes no calls for now. Nothing was done.
+    /// This node is temporarily not accepting calls, for example because it is lagging. The call had no effect.
     #[error("this node is not ready: {reason}; nothing was done")]
     NotReady {
-        /// What the node says.
+        /// The reason that the node reported.
         reason: String,
     },
-    /// A later attempt took over the request id.
+    /// A later attempt with the same request id replaced this one.
     #[error("superseded by attempt {by} of the same request")]
     Superseded {
-        /// That attempt.
+        /// The number of the later attempt.
         by: Attempt,
     },
-    /// A wait ended because this node has known no leader for too long. Its place in the queue is kept until its
-    /// deadline.
+    /// A wait ended because this node has been without a leader for too long. The request keeps its queue position
+    /// until its deadline.
     #[error("lost contact with the leader while waiting; the request stays queued until its deadline")]
     WaitLeaderLost,
-    /// The same for a call without a request id. Its client could not come back to its place in the queue.
+    /// Like `WaitLeaderLost`, but for a call without a request id. The client cannot resume the wait, so the request is
+    /// removed from the queue.
     #[error(
         "lost contact with the leader while waiting; the request is being removed from the queue because it has no \
          request id"
     )]
     WaitDropped,
-    /// A watch ended because this node has known no leader for too long. Other nodes may go on without this one.
+    /// A watch ended because this node has been without a leader for too long. The other nodes may be making progress
+    /// without it.
     #[error(
         "the watch lost contact with the leader; connect to another node and resume after the last received revision"
     )]
     WatchLeaderLost,
-    /// A wait took longer than any call may. Its place in the queue is kept until its deadline.
+    /// A wait exceeded the maximum call duration. The request keeps its queue position until its deadline.
     #[error("the wait exceeded the maximum call duration; the request stays queued until its deadline")]
     WaitTooLong,
-    /// The caller's deadline ended the call. Its wait is being cancelled.
+    /// The client's deadline expired, and the wait is being canceled.
     #[error("the call's deadline expired while waiting; the request is being removed from the queue")]
     ClientDeadline,
-    /// The caller's deadline ended the call. Its wait goes on with its session.
+    /// The client's deadline expired, but the request stays queued under its session.
     #[error(
         "the call's deadline expired; the request stays queued until its wait times out: retry with the same request \
          id, or cancel it"
     )]
     ClientDeadlineStillQueued,
-    /// The session is open with another namespace, ttl, owner or metadata, or by another caller. Nothing was done.
+    /// The session is already open with a different namespace, TTL, owner, metadata or principal. The call had no
+    /// effect.
     #[error(
         "session {session} is already open with a different namespace, ttl, owner or metadata, or by another \
          principal; nothing was done"
     )]
     SessionMismatch {
-        /// Its id.
+        /// The session id.
         session: LeaseId,
     },
-    /// This node does not remember what followed a revision.
+    /// This node no longer has the events that follow a revision.
     #[error(
         "this node no longer has the events after revision {}; the oldest revision from which a watch can resume is \
          {}: read the current state and watch from there, or try another node", format_revision(.revision), format_revision(.oldest)
     )]
     RevisionCompacted {
-        /// The revision that was asked for, or that the watch had reached.
+        /// The revision that was requested, or that the watch had reached.
         revision: Revision,
-        /// The oldest revision after which a watch can begin here.
+        /// The oldest revision from which a watch can resume on this node.
         oldest: Revision,
     },
-    /// The log does not reach as far as this revision.
+    /// The revision is beyond the end of the log.
     #[error(
         "the log ends at index {applied}, before revision {}: is the revision from another cluster, or from before a \
          restore? Read the current state and watch from there", format_revision(.revision)
     )]
     RevisionAhead {
-        /// The revision that was asked for.
+        /// The requested revision.
         revision: Revision,
         /// Index of the last committed entry.
         applied: u64,
@@ -108,65 +111,67 @@ pub enum CallError {
          and start a new watch", format_revision(.revision), format_revision(.oldest)
     )]
     WatchTooSlow {
-        /// All events up to this were sent, or did not concern the watch.
+        /// The watch has delivered all matching events up to this revision.
         revision: Revision,
-        /// The oldest revision after which a watch can begin here.
+        /// The oldest revision from which a watch can resume on this node.
         oldest: Revision,
     },
     /// The client stopped the watch.
     #[error("the watch was stopped by its client")]
     WatchStopped,
-    /// The format level was not raised.
+    /// Raising the format level failed.
     #[error(transparent)]
     RaiseLevel(#[from] RaiseLevelError),
-    /// The leadership was not transferred.
+    /// The leadership transfer failed.
     #[error(transparent)]
     TransferLeader(#[from] TransferLeaderError),
-    /// A node was not removed from the cluster. The text says what to do.
+    /// Removing a node from the cluster failed. The message explains how to proceed.
     #[error("{0}; nothing was done")]
     NodeNotRemoved(String),
-    /// A change of access names a caller that there is not. The text says whether anything was done.
+    /// The request refers to a principal that does not exist. The message states whether the call had any effect.
     #[error("{0}")]
     UnknownPrincipal(String),
-    /// A change of access does not fit the callers that there are.
+    /// An access change conflicts with the existing principals.
     #[error("{0}; nothing was done")]
     PrincipalConflict(String),
-    /// Tokens cannot be required yet: whoever reaches the peer port of such a node can write into the log.
+    /// Tokens cannot be required while a peer port accepts plaintext, because anyone who can reach that port can write
+    /// to the log.
     #[error(
         "the peer ports of all nodes must reject plaintext before tokens can be required; restart these nodes with \
          `--plaintext deny`: {nodes}; nothing was done"
     )]
     PlaintextPeers {
-        /// The nodes that still take it, or do not say.
+        /// The nodes that still accept plaintext, or whose setting is unknown.
         nodes: String,
     },
-    /// A lock was to be taken from its holder, by somebody who has not proved to be an operator.
+    /// A client attempted a force-release without admin credentials.
     #[error(
         "force-releasing locks requires an admin token (`leasehold access grant NAME --role admin`) or, \
          if the cluster does not require tokens, this node's console-password: send it as `Authorization: Bearer \
          ...`; nothing was done"
     )]
     AdminRequired,
-    /// The node is stopping.
+    /// The node is shutting down.
     #[error("this node is stopping")]
     Stopping,
-    /// A bound of this node was reached. Nothing was done.
+    /// This node has reached one of its limits. The call had no effect.
     #[error("this node has reached its {limit} limit of {max}; nothing was done")]
     LimitReached {
         /// The name of the limit.
         limit: &'static str,
-        /// Its value.
+        /// The value of the limit.
         max: usize,
     },
-    /// A bound of another node was reached, and all nodes hold the same locks. Nothing was done.
+    /// Another node has reached a limit that affects all nodes, because every node stores every lock. The call had no
+    /// effect.
     #[error("node {node} has reached its {limit} limit (every node stores every lock); nothing was done")]
     NodeFull {
         /// The name of the limit.
         limit: &'static str,
-        /// The number of the node.
+        /// The node number.
         node: u64,
     },
-    /// The connection has as many long calls as it may. Nothing was done.
+    /// The connection has reached its limit of long-lived calls. The call had no effect.
     #[error(
         "this connection has reached its limit of {max} {resource} (the remaining capacity is reserved for renewals \
          and releases); nothing was done. Use a `Connect` stream, which supports thousands of waits and watches, or \
@@ -175,24 +180,24 @@ pub enum CallError {
     ConnectionFull {
         /// The name of the limit.
         limit: &'static str,
-        /// What is open.
+        /// The kind of call that is limited, for the message.
         resource: &'static str,
-        /// Its value.
+        /// The value of the limit.
         max: usize,
     },
-    /// An operation of a stream has the id of another one that is unanswered. Nothing was done.
+    /// An operation reuses the id of a pending operation on the same stream. The call had no effect.
     #[error("operation id {id} is already in use by a pending operation on this stream; nothing was done")]
     DuplicateOperation {
-        /// The id.
+        /// The operation id.
         id: u64,
     },
-    /// The lock changed hands after each look at it, before the command that followed. Nothing was done.
+    /// On every attempt, the lock changed hands between the read and the command. The call had no effect.
     #[error("gave up after {attempts} attempts because the lock changed hands during each one; nothing was done")]
     TooManyConflicts {
-        /// How many looks there were.
+        /// The number of attempts.
         attempts: usize,
     },
-    /// The outcome of another command came back. This is a defect.
+    /// The command returned the outcome of a different kind of command. This indicates a bug.
     #[error("internal error: {command} returned the outcome of another command")]
     UnexpectedOutcome {
         /// The command that was submitted.
@@ -223,7 +228,7 @@ impl From<Denial> for CallError {
 }
 
 impl From<Rejection> for CallError {
-    /// An invalid field is the same error whether the node or `apply` finds it.
+    /// Maps an invalid field to the same error regardless of whether the frontend or `apply` detected it.
     fn from(rejection: Rejection) -> Self {
         match rejection {
             Rejection::Invalid { field, problem } => Self::Invalid { field, problem },
@@ -233,12 +238,11 @@ impl From<Rejection> for CallError {
 }
 
 impl CallError {
-    /// An error about a field.
     pub(crate) fn invalid(field: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Invalid { field: field.into(), problem: problem.into() }
     }
 
-    /// Adds the lock to a denial, for the audit log.
+    /// Adds the lock name to a denial, for the audit log.
     pub(crate) fn with_lock(mut self, lock: Option<&str>) -> Self {
         if let Self::Denied(denial) = &mut self {
             denial.lock = lock.map(str::to_owned);
@@ -246,7 +250,7 @@ impl CallError {
         self
     }
 
-    /// When to send the same request again. None: that does not help.
+    /// Returns the suggested delay before a retry, or `None` if retrying would not help.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         const DEFAULT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -319,7 +323,7 @@ impl CallError {
         }
     }
 
-    /// Why the caller has no right to this. None: that is not what failed.
+    /// Returns the reason for a permission denial, or `None` for any other error.
     pub(crate) fn denial_reason(&self) -> Option<&DenialReason> {
         match self {
             Self::Denied(denial) => Some(&denial.reason),
@@ -329,7 +333,7 @@ impl CallError {
         }
     }
 
-    /// Whether it may help to send the same request again.
+    /// Returns whether retrying the same request may succeed.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.retry_after().is_some()

@@ -1,5 +1,5 @@
-//! What a client sees of a [`CallError`]: a gRPC status with google.rpc details, or the `Error` in an answer of a
-//! `Connect` stream. Both say the same. docs/reference/errors.md explains each reason.
+//! The wire representations of a [`CallError`]: a gRPC status with google.rpc details, or an `Error` message on a
+//! `Connect` stream. Both carry the same information. docs/reference/errors.md explains each reason.
 
 use std::collections::HashMap;
 
@@ -12,10 +12,10 @@ use tonic_types::{ErrorDetails, StatusExt};
 use super::CallError;
 use crate::convert;
 
-/// `google.rpc.ErrorInfo.domain` of all our errors.
+/// The `google.rpc.ErrorInfo.domain` of all errors.
 const DOMAIN: &str = "leasehold";
 
-/// The code, the reason, and the name of the field or limit.
+/// Returns the gRPC code, the reason, and the name of the field or limit.
 fn status_parts(error: &CallError) -> (Code, &'static str, String) {
     let no_field = String::new;
     match error {
@@ -98,7 +98,7 @@ fn read_error_parts(error: &ReadError) -> (Code, &'static str, String) {
     }
 }
 
-/// Why there is no leader, if this node knows.
+/// Returns why there is no leader, if the error includes a cause.
 fn no_leader_cause(error: &CallError) -> Option<&str> {
     match error {
         CallError::Submit(SubmitError::NoLeader { reason: cause, .. })
@@ -107,7 +107,7 @@ fn no_leader_cause(error: &CallError) -> Option<&str> {
     }
 }
 
-/// The revision from which the client of a watch can go on.
+/// Returns the revision from which the client can resume a watch.
 fn resume_revision(error: &CallError) -> Option<Revision> {
     match error {
         CallError::RevisionCompacted { oldest, .. } => Some(*oldest),
@@ -120,7 +120,7 @@ fn rejection_parts(rejection: &Rejection) -> (Code, &'static str, String) {
     let no_field = String::new;
     match rejection {
         Rejection::NotFounded => (Code::Unavailable, "NOT_FOUNDED", no_field()),
-        // As from a node that knows this before it asks the log.
+        // Same status as when the node detects the grace period before submitting the command.
         Rejection::Quiet { .. } => (Code::Unavailable, "NOT_READY", no_field()),
         Rejection::TooLate { .. } => (Code::DeadlineExceeded, "TOO_LATE", no_field()),
         Rejection::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
@@ -148,7 +148,7 @@ fn denial_parts(cause: &DenialReason) -> (Code, &'static str, String) {
     (code, reason, String::new())
 }
 
-/// The text of an error, the same for all APIs.
+/// Returns the error message, which is the same for all APIs.
 pub(crate) fn message(error: &CallError) -> String {
     match error {
         CallError::Rejected(Rejection::TooLate { .. }) => format!("{error}; nothing was done"),
@@ -156,17 +156,17 @@ pub(crate) fn message(error: &CallError) -> String {
     }
 }
 
-/// The code of an error, as gRPC has it.
+/// Returns the gRPC status code.
 pub(crate) fn code(error: &CallError) -> Code {
     status_parts(error).0
 }
 
-/// The reason of an error, as in `google.rpc.ErrorInfo`.
+/// Returns the reason used in `google.rpc.ErrorInfo`.
 pub(crate) fn reason(error: &CallError) -> &'static str {
     status_parts(error).1
 }
 
-/// The status of a unary call.
+/// Converts an error to the status of a unary call.
 pub(crate) fn to_status(error: &CallError) -> Status {
     let (code, reason, field) = status_parts(error);
     let message = message(error);
@@ -194,7 +194,7 @@ pub(crate) fn to_status(error: &CallError) -> Status {
     Status::with_error_details(code, message, details)
 }
 
-/// The error of one operation of a `Connect` stream.
+/// Converts an error to the result of an operation on a `Connect` stream.
 pub(crate) fn to_stream_error(error: &CallError) -> v1::Error {
     let (code, reason, field) = status_parts(error);
     v1::Error {

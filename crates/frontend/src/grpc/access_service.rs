@@ -1,4 +1,4 @@
-//! `leasehold.v1.AccessService`: who may use the cluster, and what for.
+//! `leasehold.v1.AccessService`: manages principals and their permissions.
 
 use std::sync::Arc;
 

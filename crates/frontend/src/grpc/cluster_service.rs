@@ -1,4 +1,4 @@
-//! `leasehold.v1.ClusterService`: the status of the cluster, its format level, its limits and its leader.
+//! `leasehold.v1.ClusterService`: cluster status, format level, limits and leadership.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `leasehold.v1.HoldService`: locks by one call that is repeated.
+//! `leasehold.v1.HoldService`: acquires and renews locks by repeating a single call.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl HoldService for HoldHandler {
         let may_wait = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
         let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
         let (call, time, caller, message) = begin(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
-        // Held until the call is answered, or breaks off.
+        // Held until the call completes or is canceled.
         let _permit = match permit {
             Ok(permit) => permit,
             Err(error) => return finish(call, &caller, Err(error)),

@@ -1,4 +1,4 @@
-//! `leasehold.v1.LockService`: its unary calls, and its streams `Connect` and `Watch`.
+//! `leasehold.v1.LockService`: the unary calls and the `Connect` and `Watch` streams.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ impl LockService for LockHandler {
         let share = self.calls.quotas.streams.try_acquire(self.calls.quota_class(caller.principal));
         let share = share.map_err(|error| status::to_status(&error))?;
         let (calls, slot) = (Arc::clone(&self.calls), call_limits::connection_slot(&request));
-        // The gate has seen only the call, so each operation of an unauthenticated stream queues here.
+        // The admission gate saw only the call itself, so the operations of an unauthenticated stream are throttled
+        // here.
         let requests = Box::pin(request.into_inner().then(move |message| {
             let _held = &share;
             let operations = message.as_ref().map_or(0, |message| message.operations.len().max(1));
@@ -50,7 +51,7 @@ impl LockService for LockHandler {
         }));
         let responses = connect::serve_stream(Arc::clone(&self.calls), requests, caller, permit, self.stop.clone());
         let mut response = Response::new(responses);
-        // A client that has lost its way notices by this that it is at another cluster.
+        // Lets a client detect that it has connected to a foreign cluster.
         if let Some(cluster) = self.calls.node().state().cluster().and_then(|cluster| cluster.to_string().parse().ok())
         {
             response.metadata_mut().insert(CLUSTER_HEADER, cluster);
@@ -63,7 +64,7 @@ impl LockService for LockHandler {
         let permit =
             if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
         let (call, time, caller, message) = begin(&self.calls, name, request);
-        // Held until the call is answered, or breaks off.
+        // Held until the call completes or is canceled.
         let _permit = match permit {
             Ok(permit) => permit,
             Err(error) => return finish(call, &caller, Err(error)),
@@ -101,7 +102,7 @@ impl LockService for LockHandler {
             Err(error) => return finish(call, &caller, Err(error)),
         };
         let watcher = finish(call, &caller, self.calls.watch(message, time, caller).await)?.into_inner();
-        // The watch goes on as fast as its client reads. Its first error ends it.
+        // The watch advances only as fast as the client reads, and ends at its first error.
         let messages = futures_util::stream::unfold(Some((watcher, permit)), |state| async {
             let (mut watcher, permit) = state?;
             Some(match watcher.next().await {

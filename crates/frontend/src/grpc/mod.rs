@@ -23,12 +23,12 @@ use self::lock_service::LockHandler;
 use crate::accept::call_limits::REQUEST_BYTES_MAX;
 use crate::calls::CallHandler;
 
-/// A message on a stream is read up to this length, so that its operations can be refused one by one. A longer one ends
-/// the stream.
+/// Maximum size of a stream message that is still decoded, so that its operations can be rejected individually. A
+/// larger message ends the stream.
 const STREAM_MESSAGE_BYTES_MAX: usize = 4 << 20;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// The services of this API. Streams and long-lived status calls end with `stop`.
+/// Builds the gRPC services. Streams and long-polling status calls end when `stop` is canceled.
 pub(crate) fn routes(calls: Arc<CallHandler>, stop: CancellationToken) -> Routes {
     let cluster = ClusterServiceServer::new(ClusterHandler { calls: Arc::clone(&calls), stop: stop.clone() });
     let access = AccessServiceServer::new(AccessHandler { calls: Arc::clone(&calls) });

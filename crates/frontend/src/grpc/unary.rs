@@ -1,7 +1,7 @@
-//! The beginning and the end of a unary call, the same in all services.
+//! Setup and teardown of unary calls, shared by all services.
 //!
-//! `#[tonic::async_trait]` does not rewrite the output of a macro, so the macros here write the signature that it
-//! would generate for an `async fn`.
+//! `#[tonic::async_trait]` does not rewrite macro output, so the macros here spell out the signature that it would
+//! generate for an `async fn`.
 
 use futures_util::future::BoxFuture;
 use leasehold_state_machine::Principal;
@@ -16,7 +16,7 @@ use crate::metrics::Api;
 /// The future that a unary handler returns.
 pub(super) type Reply<'f, T> = BoxFuture<'f, Result<Response<T>, Status>>;
 
-/// The caller of a gRPC call.
+/// Identifies the client of a gRPC call.
 pub(super) fn authenticate<T>(api: Api, request: &Request<T>, calls: &CallHandler) -> ClientContext {
     let authorization = request.metadata().get("authorization").map(|value| value.as_encoded_bytes());
     let principal = match authorization.and_then(bearer_token) {
@@ -27,7 +27,7 @@ pub(super) fn authenticate<T>(api: Api, request: &Request<T>, calls: &CallHandle
     ClientContext { api, address: call_limits::remote_address(request), principal }
 }
 
-/// Begins to count and time a call, and finds out who calls.
+/// Authenticates the client and starts counting and timing the call.
 pub(super) fn begin<T>(
     calls: &CallHandler,
     name: &'static str,
@@ -39,7 +39,7 @@ pub(super) fn begin<T>(
     (CallTimer::start(Api::Grpc, name), time, caller, request.into_inner())
 }
 
-/// Counts a call that has ended, and makes its response.
+/// Records the result of a call and converts it to a gRPC response.
 pub(super) fn finish<T>(
     call: CallTimer,
     caller: &ClientContext,

@@ -1,5 +1,5 @@
-//! The console: one page for people, at `/` of the HTTP port. Its sources are in `console/` of the repository, and what
-//! they compile to lies beside this file.
+//! The web console, served at `/` on the HTTP port. Its sources are in the repository's `console/` directory, and the
+//! compiled assets are next to this file.
 
 use std::hash::BuildHasher;
 
@@ -14,8 +14,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use foldhash::quality::FixedState;
 
-/// The page runs only what this node sent, talks only to it, and is shown in no page of another site. No text can
-/// become a script or markup.
+/// Allows resources and connections only from this node, forbids framing, and requires Trusted Types so that strings
+/// cannot be injected as script or markup.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
@@ -25,14 +25,14 @@ macro_rules! files {
 
 const INDEX_HTML: &str = include_str!("console/index.html");
 
-/// What the page loads, by name.
+/// The files that the page loads, as pairs of name and content.
 const ASSETS: &[(&str, &str)] = files! {
     "api.js" "app.js" "cell.js" "chain.js" "cluster.js" "dialog.js" "events.js" "history.js" "holder.js" "hooks.js"
     "icon.svg" "keys.js" "list.js" "lock.js" "poll.js" "preact.js" "root.js" "route.js" "search.js" "sessions.js"
     "steady.js" "style.css" "text.js" "words.js"
 };
 
-/// `/`, and the files of the page under `/console/`.
+/// Routes `/` to the page and `/console/` to its assets.
 pub(crate) fn router() -> Router {
     Router::new()
         .route("/", get(|headers: HeaderMap| async move { asset_response("index.html", INDEX_HTML, &headers) }))
@@ -46,8 +46,8 @@ async fn serve_asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
     }
 }
 
-/// A browser asks each time whether a file has changed, so that an upgraded node never meets the scripts of the one
-/// before.
+/// Builds the response for an asset. Browsers must revalidate on every load, so that they never run stale scripts
+/// against an upgraded node.
 fn asset_response(name: &str, text: &'static str, headers: &HeaderMap) -> Response {
     let etag = format!("\"{:016x}\"", FixedState::with_seed(0).hash_one(text));
     let if_none_match = headers.get(IF_NONE_MATCH).and_then(|if_none_match| if_none_match.to_str().ok());

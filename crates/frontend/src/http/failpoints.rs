@@ -1,8 +1,8 @@
-//! Failpoints over HTTP, in builds that have them.
+//! HTTP routes for failpoints, in builds that enable them.
 //!
-//! - `GET /failpoints` lists them.
-//! - `PUT /failpoints/NAME` sets one to the action in the body.
-//! - `DELETE /failpoints` turns all off.
+//! - `GET /failpoints` lists all failpoints.
+//! - `PUT /failpoints/NAME` sets a failpoint to the action in the body.
+//! - `DELETE /failpoints` disables all failpoints.
 
 use axum::extract::Path;
 use axum::http::StatusCode;

@@ -1,4 +1,4 @@
-//! Leasehold's HTTP API ([`v1`]) and the web [`console`]. This file has the routes for health, version and metrics.
+//! Leasehold's HTTP API ([`v1`]) and the web [`console`]. This file defines the health, version and metrics routes.
 
 pub(crate) mod console;
 #[cfg(feature = "failpoints")]
@@ -22,10 +22,10 @@ use crate::calls::NodeHealth;
 use crate::metrics::{limit_use, node_metrics};
 use crate::options::FrontendOptions;
 
-/// No route reads the body of its request.
+/// None of these routes reads the request body.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The text format of Prometheus.
+/// The Prometheus text exposition format.
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 #[derive(Debug, Serialize)]
@@ -44,11 +44,11 @@ struct RouterState {
     open_in_plaintext: bool,
 }
 
-/// `/livez`, `/readyz`, `/version`, `/metrics`.
+/// Builds the routes `/livez`, `/readyz`, `/version` and `/metrics`.
 pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) -> Router {
     let (security, open_in_plaintext) = (options.security.clone(), options.is_plaintext_exposed);
     Router::new()
-        // `get` includes HEAD. HAProxy checks with OPTIONS by default.
+        // `get` also handles HEAD. HAProxy's health check uses OPTIONS by default.
         .route("/livez", get(livez).options(livez))
         .route("/readyz", get(readyz).options(readyz))
         .route("/version", get(version))

@@ -1,4 +1,4 @@
-//! How full limits are, for `/metrics` and for people who change limits.
+//! Computes the utilization of limits, for `/metrics` and for the calls that read and change limits.
 
 use std::fmt::Write;
 
@@ -6,10 +6,11 @@ use leasehold_consensus::Node;
 use leasehold_state_machine::{Limit, NamespaceUsage};
 
 const METRIC_NAME: &str = "leasehold_limit_use_ratio";
-/// Namespaces that the metric tells of. Clients make namespaces by using them, so there can be millions.
+/// Maximum number of namespaces in the metric. Clients create namespaces implicitly, so there can be millions.
 const REPORTED_NAMESPACES_MAX: usize = 50;
 
-/// The namespaces that are nearest to their limit of leases, the fullest first. Only those count that `counts` accepts.
+/// Returns up to `count` namespaces that are closest to their lease limit, fullest first. Considers only those for
+/// which `include` returns true.
 pub(crate) async fn fullest_namespaces(
     node: &Node,
     count: usize,
@@ -37,8 +38,7 @@ fn ratio(used: u64, max: u64) -> f64 {
     used as f64 / max.max(1) as f64
 }
 
-/// The lines of the metric. The recorder of the other metrics would tell of a namespace for ever, so this one is
-/// written here.
+/// Renders the metric. It bypasses the recorder, which would keep reporting each namespace forever.
 pub(crate) async fn render(node: &Node) -> String {
     let cluster = node.state().cluster_usage();
     let mut text = format!("# HELP {METRIC_NAME} Utilization of a limit, from 0 to 1\n# TYPE {METRIC_NAME} gauge\n");
@@ -53,7 +53,7 @@ pub(crate) async fn render(node: &Node) -> String {
 }
 
 fn write_line(text: &mut String, namespace: &str, limit: &str, ratio: f64) {
-    // No namespace has a control character in its name.
+    // Namespace names cannot contain control characters, so newlines need no escaping.
     let namespace = namespace.replace('\\', r"\\").replace('"', r#"\""#);
     // Writing to a String cannot fail.
     let _infallible = writeln!(text, r#"{METRIC_NAME}{{namespace="{namespace}",limit="{limit}"}} {ratio}"#);

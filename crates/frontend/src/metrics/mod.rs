@@ -1,4 +1,4 @@
-//! The Prometheus metrics. This file has those that are recorded while clients are served. [`node_metrics`] and
+//! Prometheus metrics. This file defines those that are recorded while serving clients. [`node_metrics`] and
 //! [`limit_use`] compute the others when `/metrics` is scraped.
 //!
 //! Names and labels are part of the public interface.
@@ -27,33 +27,33 @@ const CONNECTIONS_REJECTED: &str = "leasehold_connections_refused_total";
 const REDIS_REJECTED: &str = "leasehold_redis_refused_total";
 const REDIS_UNCHECKED: &str = "leasehold_redis_unchecked_total";
 
-/// Upper bounds of the latency buckets, in seconds: from less than a durable append takes to more than an election
-/// takes.
+/// Upper bounds of the latency buckets, in seconds. They range from below the duration of a durable append to above
+/// that of an election.
 const LATENCY_BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The API through which a call comes: the label `api`, and its legacy alias `door`.
+/// The API on which a call arrived. Reported in the `api` label and its legacy alias `door`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Api {
     /// A unary call of `LockService`.
     Grpc,
     /// An operation on a `Connect` stream.
     Connect,
-    /// Dapr's API over gRPC.
+    /// The Dapr API over gRPC.
     DaprGrpc,
-    /// Dapr's API over HTTP.
+    /// The Dapr API over HTTP.
     DaprHttp,
     /// The Redis protocol.
     Redis,
-    /// Leasehold's own API over HTTP. Connections to its port have this label, too, whatever they are used for.
+    /// The native HTTP API. All connections to the HTTP port have this label, regardless of how they are used.
     Http,
-    /// A request on the WebSocket of the HTTP port.
+    /// A request on a WebSocket of the HTTP port.
     WebSocket,
 }
 
 impl Api {
-    /// The name in metrics, logs and the metadata of grants.
+    /// Returns the name used in metrics, logs and grant metadata.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Grpc => "grpc",
@@ -66,7 +66,6 @@ impl Api {
         }
     }
 
-    /// What its clients speak.
     pub(crate) fn protocol(self) -> Protocol {
         match self {
             Self::Grpc | Self::Connect | Self::DaprGrpc => Protocol::Grpc,
@@ -76,11 +75,11 @@ impl Api {
     }
 }
 
-/// The doors whose calls take rights.
+/// All APIs, in discriminant order.
 const ALL_APIS: [Api; 7] =
     [Api::Grpc, Api::Connect, Api::DaprGrpc, Api::DaprHttp, Api::Redis, Api::Http, Api::WebSocket];
 
-/// Numbers of calls, by door. Those of unnamed callers are counted for each call, so it must cost next to nothing.
+/// Call counters, one per API. Every anonymous call increments one, so they must be very cheap.
 #[derive(Debug)]
 pub(crate) struct ApiCounters([AtomicU64; ALL_APIS.len()]);
 
@@ -100,23 +99,23 @@ impl ApiCounters {
         }
     }
 
-    /// The name of each API, and its count.
+    /// Returns the name and count of each API.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         ALL_APIS.into_iter().map(Api::name).zip(self.0.iter().map(|number| number.load(Ordering::Relaxed)))
     }
 }
 
-/// The recorder of the process. Frontends in the same process, as in tests, share it.
+/// The process-wide recorder. Frontends in the same process, as in tests, share it.
 static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 
-/// Starts counting. Further calls do nothing.
+/// Installs the global metrics recorder. Subsequent calls do nothing.
 pub(crate) fn install() {
     RECORDER.get_or_init(|| {
         let builder = PrometheusBuilder::new();
         let builder = builder.set_buckets_for_metric(Matcher::Full(CALL_SECONDS.into()), &LATENCY_BUCKETS).ok()?;
         let recorder = builder.build_recorder();
         let handle = recorder.handle();
-        // If the process has another recorder already, `/metrics` is empty.
+        // If another recorder is already installed, these metrics are missing from `/metrics`.
         metrics::set_global_recorder(recorder).ok()?;
         describe_counter!(CALLS, "Completed calls, by API, call and result");
         describe_histogram!(
@@ -131,18 +130,19 @@ pub(crate) fn install() {
         );
         describe_counter!(REDIS_REJECTED, "Redis commands and scripts that were rejected and had no effect, by kind");
         describe_counter!(REDIS_UNCHECKED, "Unsafe Redis operations that a policy setting allowed, by operation");
-        // A counter that begins with its first event hides this event from `increase`.
+        // Initialize the counter to 0. Otherwise `increase()` in Prometheus would miss the first event.
         counter!(CONNECTIONS_REJECTED).increment(0);
         Some(handle)
     });
 }
 
-/// All of this as text.
+/// Renders the recorded metrics in the Prometheus text format.
 pub(crate) fn render() -> String {
     RECORDER.get().and_then(Option::as_ref).map(PrometheusHandle::render).unwrap_or_default()
 }
 
-/// Sorts samples into their buckets now and then, until `stop`. Otherwise they pile up while nothing reads `/metrics`.
+/// Periodically drains histogram samples into their buckets until `stop` is canceled. Otherwise they would accumulate
+/// while `/metrics` is not scraped.
 pub(crate) async fn run_upkeep(stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(UPKEEP_INTERVAL)).await.is_some() {
         if let Some(Some(handle)) = RECORDER.get() {
@@ -151,16 +151,17 @@ pub(crate) async fn run_upkeep(stop: CancellationToken) {
     }
 }
 
-/// The handles for one call of one door. There are few, and they live as long as the process.
+/// The metric handles for one kind of call on one API. There are only a few, and they are never freed.
 struct CallMetrics {
     ok_count: Counter,
     latency: Histogram,
 }
 
-/// Kept, because the look-up of a metric by its labels allocates, and there are ten thousands of calls a second.
+/// Cache of metric handles. Looking up a metric by its labels allocates, and there are tens of thousands of calls per
+/// second.
 static CALL_METRICS: LazyLock<RwLock<CallMetricsMap>> = LazyLock::new(RwLock::default);
 
-/// The hash needs no seed, because clients cannot choose the keys.
+/// The hasher needs no random seed, because clients cannot choose the keys.
 type CallMetricsMap = HashMap<(Api, &'static str), &'static CallMetrics, FixedState>;
 
 impl CallMetrics {
@@ -191,11 +192,11 @@ pub(crate) fn record_call(api: Api, call: &'static str, result: &'static str, el
     handles.latency.record(elapsed.as_secs_f64());
 }
 
-/// Counts the open connections of a door.
+/// The gauge of open connections for one API.
 #[derive(Clone)]
 pub(crate) struct ConnectionGauge(Gauge);
 
-/// An open connection. Dropping this ends its count.
+/// Decrements the connection gauge when dropped.
 pub(crate) struct ConnectionGaugeGuard(Gauge);
 
 impl ConnectionGauge {
@@ -215,17 +216,16 @@ impl Drop for ConnectionGaugeGuard {
     }
 }
 
-/// Counts a connection that was rejected.
 pub(crate) fn record_rejected_connection() {
     counter!(CONNECTIONS_REJECTED).increment(1);
 }
 
-/// Counts a command or script of a Redis client that was refused without effect.
+/// Counts a Redis command or script that was rejected and had no effect.
 pub(crate) fn record_redis_rejection(kind: &'static str) {
     counter!(REDIS_REJECTED, "kind" => kind).increment(1);
 }
 
-/// Counts what a policy for Redis clients allowed.
+/// Counts an unsafe Redis operation that a policy setting allowed.
 pub(crate) fn record_redis_unchecked(operation: &'static str) {
     counter!(REDIS_UNCHECKED, "what" => operation, "operation" => operation).increment(1);
 }

@@ -1,6 +1,6 @@
-//! The metrics of the node itself. They are looked up when `/metrics` is read, and cost nothing in between.
+//! The node's own metrics. They are computed when `/metrics` is scraped, and cost nothing between scrapes.
 //!
-//! Names and labels are part of the interface.
+//! Names and labels are part of the public interface.
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use leasehold_state_machine::{ApplyStats, WAIT_BUCKETS_MS};
 
 use super::{ANONYMOUS_CALLS, DENIED_CALLS};
 
-/// The text of `/metrics`: what the node says, then what was counted for its clients.
+/// Renders the node's metrics, followed by those recorded while serving clients.
 pub(crate) async fn render(node: &Node, ready: bool) -> String {
     let mut page = MetricsText::default();
     page.write_all(&node.metrics().await, ready);
@@ -31,7 +31,7 @@ async fn longest_wait(node: &Node) -> Duration {
     Duration::from_millis(longest_ms)
 }
 
-/// What tells how far a cluster is on its way to encryption.
+/// Renders the metrics that track a cluster's migration to TLS.
 pub(crate) fn render_encryption(security: Option<&Security>, is_exposed: bool) -> String {
     let mut page = MetricsText::default();
     let help = "Plaintext connections to a node that has TLS enabled, by API";
@@ -45,7 +45,8 @@ pub(crate) fn render_encryption(security: Option<&Security>, is_exposed: bool) -
     page.0
 }
 
-/// What tells who would be shut out, or is, where callers need a token.
+/// Renders the counts of anonymous and denied calls, which show whether requiring tokens would lock out clients, or
+/// already does.
 pub(crate) fn render_access() -> String {
     let mut page = MetricsText::default();
     let (anonymous, help) = (ANONYMOUS_CALLS.counts().collect::<Vec<_>>(), "Calls without a token or password, by API");
@@ -56,7 +57,7 @@ pub(crate) fn render_access() -> String {
     page.0
 }
 
-/// Lines in the text format of Prometheus.
+/// Builds output in the Prometheus text format.
 #[derive(Default)]
 struct MetricsText(String);
 
@@ -163,7 +164,7 @@ impl MetricsText {
         self.metric(name, "counter", help, Some(value));
     }
 
-    /// `door` is the legacy alias of the label `api`.
+    /// Writes a counter with one sample per API. The `door` label is a legacy alias for `api`.
     fn counter_by_api(&mut self, name: &str, help: &str, counts: impl IntoIterator<Item = (impl Display, u64)>) {
         self.write_header(name, "counter", help);
         for (api, count) in counts {
@@ -171,7 +172,7 @@ impl MetricsText {
         }
     }
 
-    /// A metric without labels. None: this node does not know its value.
+    /// Writes a metric without labels. If `value` is `None`, only the header is written.
     fn metric(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
         self.write_header(name, kind, help);
         if let Some(value) = value {
@@ -179,7 +180,7 @@ impl MetricsText {
         }
     }
 
-    /// One histogram for each label.
+    /// Writes a histogram with one series per label.
     fn histogram<'a>(
         &mut self,
         name: &str,

@@ -1,4 +1,4 @@
-//! The options of Dapr's API: stores, tokens, listeners.
+//! Options of the Dapr API: stores, tokens and listeners.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -6,68 +6,67 @@ use std::str::FromStr;
 
 use leasehold_state_machine::NAMESPACE_BYTES_MAX;
 
-/// How many stores a node may have.
+/// Maximum number of stores per node.
 const STORES_MAX: usize = 64;
-/// How many tokens a node may have. The token of each call is compared with all of them.
+/// Maximum number of tokens per node. Each call's token is compared with all of them.
 const TOKENS_MAX: usize = 1_024;
-/// How many listeners a node may have, besides the client port and the HTTP port.
+/// Maximum number of listeners per node, in addition to the client port and the HTTP port.
 const LISTENERS_MAX: usize = 64;
-/// Length of a store's name, an app-id or a prefix, in bytes.
+/// Maximum length of a store name, app id or key prefix.
 pub(crate) const NAME_PART_BYTES_MAX: usize = 128;
-/// Length of a token, in bytes.
 const TOKEN_BYTES_MAX: usize = 4_096;
-/// Separates the parts of a lock's name. No part may contain it, or one of its characters. Otherwise two stores or two
-/// applications could share a lock without notice.
+/// Separates the parts of a lock name. No part may contain `|`, or two stores or applications could silently share a
+/// lock.
 pub(crate) const SEPARATOR: &str = "||";
 
-/// What callers of Dapr's lock API find on this node.
+/// Configuration of the Dapr lock API on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DaprOptions {
-    /// Without a store, every call fails as at a sidecar without a lock component.
+    /// If empty, every call fails as it would on a sidecar without a lock component.
     pub stores: Vec<DaprStore>,
-    /// Without a token, callers need none.
+    /// If empty, clients do not need a token.
     pub tokens: Vec<DaprToken>,
-    /// Ports that serve only Dapr's API, besides those that serve everything.
+    /// Additional listeners that serve only the Dapr API.
     pub listeners: Vec<DaprListener>,
 }
 
-/// A store: a name that callers use, and the locks that it stands for.
+/// A Dapr lock store, which maps a store name to a set of locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DaprStore {
-    /// `store_name` of a call.
+    /// The `store_name` that clients send.
     pub name: String,
-    /// The namespace of the locks.
+    /// The namespace of the store's locks.
     pub namespace: String,
-    /// How a resource becomes the name of a lock.
+    /// Determines how a resource id maps to a lock name.
     pub key_prefix: KeyPrefix,
-    /// What says which application calls.
+    /// Determines how the calling application is identified.
     pub app_id_from: AppIdSource,
-    /// The application, if it is fixed. Otherwise, the application of callers that name none.
+    /// The app id if it is fixed. Otherwise, the fallback for calls that provide none.
     pub app_id: Option<String>,
 }
 
-/// What stands in a lock's name between `lock||` and the resource.
+/// The part of a lock name between `lock||` and the resource id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum KeyPrefix {
-    /// The application: `lock||orders||resource`. No two applications share a lock.
+    /// The app id, as in `lock||orders||resource`. Applications never share a lock.
     #[default]
     AppId,
     /// The store's name.
     Name,
-    /// Nothing: `lock||resource`.
+    /// No prefix, as in `lock||resource`.
     None,
-    /// This text, in lower case.
+    /// A fixed string, in lowercase.
     Text(String),
 }
 
-/// What says which application calls. Dapr's SDKs do not.
+/// The source of a call's app id. The Dapr SDKs do not send one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum AppIdSource {
-    /// The token of the call.
+    /// The call's API token.
     Token,
-    /// The listener that takes the call.
+    /// The listener that accepted the call.
     Listener,
-    /// The header, or gRPC metadata, `dapr-app-id`. The caller can write there what it likes.
+    /// The `dapr-app-id` header or gRPC metadata. The client can set it to any value.
     #[default]
     Header,
     /// The store's `app-id`.
@@ -77,30 +76,30 @@ pub enum AppIdSource {
 /// An accepted value of `dapr-api-token`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DaprToken {
-    /// The secret.
+    /// The secret value.
     pub token: String,
-    /// The application that uses it.
+    /// The id of the application that uses this token.
     pub app_id: Option<String>,
 }
 
-/// Ports that serve only Dapr's API.
+/// A listener that serves only the Dapr API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DaprListener {
     /// HOST:PORT for gRPC.
     pub grpc: Option<String>,
     /// HOST:PORT for HTTP.
     pub http: Option<String>,
-    /// The application that connects there.
+    /// The id of the application that connects to this listener.
     pub app_id: Option<String>,
 }
 
-/// An invalid option of Dapr's API.
+/// An invalid Dapr option.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
 pub struct DaprOptionsError {
     /// Name of the option, for example `dapr.stores[0].name`.
     pub field: String,
-    /// What is wrong, with the limit.
+    /// A description of the problem, including any limit that was exceeded.
     pub problem: String,
 }
 
@@ -111,7 +110,7 @@ impl fmt::Debug for DaprToken {
 }
 
 impl From<String> for KeyPrefix {
-    /// Reads the text as a sidecar reads `keyPrefix`: case makes no difference, and blanks do.
+    /// Parses `keyPrefix` as a Dapr sidecar does: case is ignored, but whitespace is significant.
     fn from(text: String) -> Self {
         let text = lowercase_per_char(&text);
         match text.as_str() {
@@ -123,7 +122,7 @@ impl From<String> for KeyPrefix {
     }
 }
 
-/// Lower case as sidecars write it: character by character, without a look at the neighbours.
+/// Converts to lowercase as Dapr sidecars do: one character at a time, ignoring context.
 pub(crate) fn lowercase_per_char(text: &str) -> String {
     text.chars().filter_map(|character| character.to_lowercase().next()).collect()
 }
@@ -154,8 +153,8 @@ impl fmt::Display for AppIdSource {
 }
 
 impl DaprStore {
-    /// A store for trying things out. Its locks are in the namespace `default`, one set for each application that
-    /// callers name.
+    /// Creates a store for development. Its locks are in the `default` namespace, scoped by the app id that the client
+    /// sends.
     #[must_use]
     pub fn with_dev_defaults(name: impl Into<String>) -> Self {
         Self {
@@ -169,13 +168,13 @@ impl DaprStore {
 }
 
 impl DaprOptionsError {
-    /// Makes an error about an option.
+    /// Creates an error for the option `field`.
     pub fn new(field: impl Into<String>, problem: impl Into<String>) -> Self {
         Self { field: field.into(), problem: problem.into() }
     }
 }
 
-/// Checks a part of a lock's name: the name of a store, an app-id or a prefix.
+/// Validates a part of a lock name: a store name, app id or key prefix.
 pub(crate) fn check_name_part(text: &str) -> Result<(), String> {
     if text.is_empty() {
         return Err("must not be empty".into());
@@ -193,7 +192,7 @@ pub(crate) fn check_name_part(text: &str) -> Result<(), String> {
 }
 
 impl DaprOptions {
-    /// Checks the options.
+    /// Returns an error for the first invalid option.
     pub fn validate(&self) -> Result<(), DaprOptionsError> {
         for (field, count, max) in [
             ("dapr.stores", self.stores.len(), STORES_MAX),
@@ -252,7 +251,8 @@ impl DaprOptions {
         }
         if let KeyPrefix::Text(text) = &store.key_prefix {
             if text.is_empty() {
-                // Sidecars differ here: old ones read "appid", new ones put an empty part into the name.
+                // Sidecars disagree on an empty prefix: old versions treat it as "appid", and new ones put an empty
+                // part in the name.
                 return reject("key-prefix", "must not be empty: omit it, or use \"appid\"".into());
             }
             if let Err(problem) = check_name_part(text) {

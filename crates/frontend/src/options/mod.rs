@@ -14,63 +14,69 @@ pub(crate) use self::dapr::{SEPARATOR, check_name_part, lowercase_per_char};
 pub(crate) use self::redis::{DEFAULT_USER, PASSWORD_BYTES_MAX};
 pub use self::redis::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
 
-/// The shortest `watch_progress`.
 const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(10);
 
-/// The bounds of a frontend. Each queue, wait and connection has one here, or as a constant beside its code.
+/// Limits and settings of a frontend. Every queue, wait and connection is bounded, either here or by a constant next to
+/// its code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FrontendOptions {
-    /// How long a call without a deadline may take. Its wait in a queue does not count.
+    /// Timeout for calls without a deadline, excluding time spent waiting in a lock's queue.
     pub call_default: Duration,
-    /// How long any call may take. Its wait in a queue counts.
+    /// Maximum duration of any call, including time spent waiting in a lock's queue.
     pub call_max: Duration,
-    /// Waits and watches end UNAVAILABLE once this node has known no leader for so long.
+    /// Waits and watches fail with UNAVAILABLE once this node has been without a leader for this long.
     pub leaderless_max: Duration,
-    /// Unanswered operations of one `Connect` stream, without waits. While there are so many, the stream is not read.
+    /// Maximum number of pending operations on one `Connect` stream, excluding waits. The stream is not read while it
+    /// is at this limit.
     pub stream_operations_max: usize,
-    /// Unread bytes of long responses on one `Connect` stream: those to reads and renewals, and refusals that list
-    /// holders. Further ones are replaced by an error. A WebSocket with more is closed.
+    /// Maximum unread bytes of large responses on one `Connect` stream. Large responses are those to reads and
+    /// renewals, and denials that list holders. Beyond the limit they are replaced by an error, and a WebSocket is
+    /// closed.
     pub stream_unread_bytes_max: usize,
-    /// Bytes of unread long responses on all streams of this node together.
+    /// Maximum unread bytes of large responses across all streams of this node.
     pub unread_bytes_max: usize,
-    /// Queued acquires on one `Connect` stream. Further ones are rejected, later attempts only beyond twice as many.
-    /// The stream is still read, so renewals get through. A WebSocket takes twice as many long polls.
+    /// Maximum number of queued acquires on one `Connect` stream. Further ones are rejected, but retries are allowed up
+    /// to twice the limit. The stream is still read, so renewals get through. A WebSocket allows twice as many long
+    /// polls.
     pub stream_waits_max: usize,
-    /// Queued acquires on a node. Further ones are rejected.
+    /// Maximum number of queued acquires on this node. Further ones are rejected.
     pub waits_max: usize,
-    /// Watches on one `Connect` stream. Further ones are rejected.
+    /// Maximum number of watches on one `Connect` stream. Further ones are rejected.
     pub stream_watches_max: usize,
-    /// Watches on a node. Further ones are rejected.
+    /// Maximum number of watches on this node. Further ones are rejected.
     pub watches_max: usize,
-    /// Recent events that this node remembers for watches. A watch ends if its client is further behind.
+    /// Number of recent events that this node retains for watches. A watch ends if it falls further behind.
     pub watch_events_max: usize,
-    /// What these events may take in memory, in bytes, about.
+    /// Approximate memory limit for the retained events.
     pub watch_bytes_max: usize,
-    /// Events per second that all watches of one principal get together. The node delivers twice as many at most.
+    /// Rate limit for events delivered to all watches of one principal. The limit for the whole node is twice as high.
     pub watch_events_per_second: usize,
-    /// A watch without an event for so long is told how far it has come.
+    /// A watch that has had no events for this long receives a progress message.
     pub watch_progress: Duration,
-    /// Memory of this process, in bytes. Beyond it, new locks and waits are refused. None: a share of what the machine
-    /// or the container has.
+    /// Memory limit of this process, in bytes. Above it, new locks and waits are rejected. Defaults to a share of the
+    /// machine's or container's memory.
     pub memory_max: Option<u64>,
-    /// Open connections of one port. A further one evicts one that is unauthenticated or beyond its share, or is closed.
+    /// Maximum number of open connections per port. At the limit, a new connection evicts one that is unauthenticated
+    /// or exceeds its principal's share. If there is none, the new connection is closed.
     pub connections_max: usize,
-    /// A connection is closed after so long without a byte from its client. A client that lives answers pings.
+    /// A connection is closed after receiving nothing for this long. Live clients respond to pings, so they are not
+    /// affected.
     pub idle_max: Duration,
     /// How long a shutdown waits for calls and streams to end.
     pub shutdown_max: Duration,
-    /// Origins of web pages that may use the HTTP ports, as browsers write them: `https://locks.example.org`. Pages of
-    /// other sites are refused.
+    /// Origins that may access the HTTP ports from a browser, for example `https://locks.example.org`. Other
+    /// cross-origin requests are rejected.
     pub http_origins: Vec<String>,
-    /// Who sends it over HTTP may take locks from their holders, as long as the cluster requires no tokens.
+    /// A password that authorizes force-releases over HTTP while the cluster does not require tokens.
     pub console_password: Option<Secret>,
-    /// How the ports are encrypted. None: not at all.
+    /// TLS settings for the ports. `None` disables encryption.
     pub security: Option<Security>,
-    /// Whether other machines can connect without TLS, and nobody has said that this is right. It is a metric.
+    /// Whether other machines can connect without TLS although the settings do not explicitly allow it. Exported as a
+    /// metric.
     pub is_plaintext_exposed: bool,
-    /// Dapr's API. [`DaprOptions::validate`] checks it.
+    /// Options of the Dapr API, validated separately by [`DaprOptions::validate`].
     pub dapr: DaprOptions,
-    /// The Redis protocol.
+    /// Options of the Redis API.
     pub redis: RedisOptions,
 }
 
@@ -111,12 +117,12 @@ impl Default for FrontendOptions {
 pub struct FrontendOptionsError {
     /// Name of the option.
     pub field: &'static str,
-    /// What is wrong, with the limit.
+    /// A description of the problem, including any limit that was exceeded.
     pub problem: String,
 }
 
 impl FrontendOptions {
-    /// Checks the options.
+    /// Returns an error for the first invalid option.
     pub fn validate(&self) -> Result<(), FrontendOptionsError> {
         let reject = |field, problem: String| Err(FrontendOptionsError { field, problem });
         let call_max = Duration::from_millis(CALL_MS_MAX);

@@ -1,4 +1,4 @@
-//! The options for Redis clients.
+//! Options of the Redis API.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,76 +7,74 @@ use leasehold_state_machine::NAMESPACE_BYTES_MAX;
 
 use super::FrontendOptionsError;
 
-/// Longest password, in bytes.
 pub(crate) const PASSWORD_BYTES_MAX: usize = 512;
-/// Longest name of a user, in bytes.
 const USER_BYTES_MAX: usize = 256;
-/// The most passwords of a node.
+/// Maximum number of passwords per node.
 const PASSWORDS_MAX: usize = 1_024;
-/// The user of an `AUTH` without one.
+/// The user name that applies when `AUTH` omits one.
 pub(crate) const DEFAULT_USER: &str = "default";
 
-/// Accounts, policies and bounds for Redis clients.
+/// Credentials, policies and limits for Redis clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisOptions {
-    /// Where clients reach this node, as `HOST:PORT`. Other nodes send them there. None: where it listens.
+    /// The `HOST:PORT` to which other nodes direct clients for this node. Defaults to the listen address.
     pub advertise: Option<String>,
-    /// The namespace of clients without a password. If there are passwords, each client needs one.
+    /// The namespace for clients without a password. If any passwords are configured, every client must authenticate.
     pub namespace: String,
-    /// Without passwords, all clients that reach the port may use it.
+    /// If empty, any client that can reach the port may use it.
     pub passwords: Vec<RedisPassword>,
-    /// What becomes of a lock without a time to live, which would outlive a crashed holder for ever.
+    /// Policy for a lock without a TTL, which would never be released if its holder crashed.
     pub set_without_ttl: SetWithoutTtl,
-    /// What becomes of a `DEL` without a look at the owner. Its client may have lost the lock long ago, and would end
-    /// the hold of another one.
+    /// Policy for a `DEL` that does not check the owner. The client may have lost the lock long ago, and would release
+    /// another client's grant.
     pub del_without_owner_check: DelWithoutOwnerCheck,
-    /// Open connections. Further clients get an error, and their connections are closed.
+    /// Maximum number of open connections. Further clients get an error and are disconnected.
     pub connections_max: usize,
-    /// A request must be complete so long after its first byte, or its connection is closed.
+    /// A connection is closed if a request is still incomplete this long after its first byte.
     pub request_max: Duration,
-    /// A connection is closed if its client takes no byte of its replies for so long.
+    /// A connection is closed if its client reads none of its pending replies for this long.
     pub unread_max: Duration,
-    /// Scripts that are kept by their SHA-1. Beyond it, those that were not used for the longest time are dropped.
+    /// Maximum number of scripts cached by SHA-1. The least recently used ones are evicted first.
     pub scripts_max: usize,
-    /// What the bodies of all kept scripts may have together, in bytes.
+    /// Maximum total size of the cached scripts.
     pub scripts_bytes_max: usize,
 }
 
 /// A password, with its user and namespace.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RedisPassword {
-    /// The secret.
+    /// The secret value.
     pub password: String,
-    /// The user of `AUTH user password`. None: `AUTH password`, whose user Redis calls `default`.
+    /// The user in `AUTH user password`. `None` matches `AUTH password`, for which Redis assumes the user `default`.
     pub user: Option<String>,
-    /// The namespace of clients with this password. None: [`RedisOptions::namespace`].
+    /// The namespace for clients with this password. Defaults to [`RedisOptions::namespace`].
     pub namespace: Option<String>,
 }
 
 impl fmt::Debug for RedisPassword {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The password must not get into logs.
+        // The password must never appear in logs.
         f.debug_struct("RedisPassword").field("user", &self.user).field("namespace", &self.namespace).finish()
     }
 }
 
-/// What becomes of a `SET … NX` without a time to live.
+/// Policy for a `SET … NX` without a TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SetWithoutTtl {
-    /// An error.
+    /// Return an error.
     Reject,
-    /// The lock gets this time to live, and the log says so.
+    /// Use this TTL, and log that it was applied.
     Cap(Duration),
-    /// The lock gets the longest time to live that its namespace allows, and the log says so.
+    /// Use the maximum TTL of the namespace, and log that it was applied.
     Allow,
 }
 
-/// What becomes of a `DEL`, or of a shortening, of a lock whose owner was not compared.
+/// Policy for deleting a lock or shortening its TTL without checking its owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DelWithoutOwnerCheck {
-    /// An error.
+    /// Return an error.
     Reject,
-    /// It is done, and the log says so.
+    /// Execute the command, and log it.
     Allow,
 }
 
@@ -98,7 +96,7 @@ impl Default for RedisOptions {
 }
 
 impl RedisOptions {
-    /// Checks the options.
+    /// Returns an error for the first invalid option.
     pub fn validate(&self) -> Result<(), FrontendOptionsError> {
         check_namespace("redis.namespace", &self.namespace)?;
         if self.passwords.len() > PASSWORDS_MAX {
@@ -119,7 +117,7 @@ impl RedisOptions {
         {
             return invalid_option("redis.set-without-ttl-cap", "must be at least 1 ms".into());
         }
-        // A semaphore has no more permits.
+        // The maximum number of permits that a semaphore supports.
         let permits_max = u32::MAX as usize >> 3;
         for (field, value, max) in [
             ("redis.connections-max", self.connections_max, permits_max),

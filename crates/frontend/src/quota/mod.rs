@@ -1,4 +1,5 @@
-//! The mechanisms behind quotas: a rate limiter (`pace`), and fair shares of a limit among principals (`shares`).
+//! Building blocks for quotas: a rate limiter (`rate_limiter`), and fair sharing of a limit among principals
+//! (`shares`).
 
 mod rate_limiter;
 mod shares;

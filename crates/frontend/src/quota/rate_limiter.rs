@@ -1,7 +1,7 @@
-//! A rate limit that delays work instead of rejecting it (the generic cell rate algorithm).
+//! A rate limiter that delays work instead of rejecting it (the generic cell rate algorithm).
 //!
-//! Work reserves a point in time, and holds no lock while it waits. So a future that is no longer polled, because its
-//! client has stopped reading, blocks no other.
+//! Work reserves a point in time, and holds no lock while it waits. A future that is no longer polled, because its
+//! client has stopped reading, therefore cannot block others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,14 @@ use tokio::time::Instant;
 /// Admits one second of cost per second, first come, first served.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
-    /// The cost that is admitted at once after a quiet period.
+    /// The cost that is admitted without delay after an idle period.
     burst: Duration,
-    /// When all reserved work is paid for.
+    /// The time at which all reserved work will be paid for.
     reserved_until: Mutex<Instant>,
 }
 
-/// A place in the queue of a [`RateLimiter`]. Dropping it early refunds its cost, so abandoned requests build no backlog.
+/// A position in the queue of a [`RateLimiter`]. Dropping it early refunds its cost, so abandoned requests do not build
+/// up a backlog.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     limiter: Arc<RateLimiter>,
@@ -32,7 +33,7 @@ impl RateLimiter {
         Arc::new(Self { burst, reserved_until: Mutex::new(deadline_after(Duration::ZERO)) })
     }
 
-    /// Adds a cost. Returns when the work may go on.
+    /// Charges `cost`, and returns the time at which the work may proceed.
     pub(crate) fn charge(&self, cost: Duration) -> Instant {
         let now = deadline_after(Duration::ZERO);
         let mut reserved_until = self.reserved_until.lock();
@@ -40,14 +41,14 @@ impl RateLimiter {
         now + reserved_until.duration_since(now).saturating_sub(self.burst)
     }
 
-    /// Adds the cost of work that may still be abandoned.
+    /// Like `charge`, but refunds the cost if the reservation is dropped early.
     pub(crate) fn reserve(self: &Arc<Self>, cost: Duration) -> Reservation {
         Reservation { limiter: Arc::clone(self), cost, ready_at: self.charge(cost) }
     }
 }
 
 impl Reservation {
-    /// Waits until the work may go on.
+    /// Waits until the work may proceed.
     pub(crate) async fn wait(self) {
         if !time_until(self.ready_at).is_zero() {
             tokio::time::sleep_until(self.ready_at).await;

@@ -1,8 +1,8 @@
-//! Divides a limit of the node among principals.
+//! Divides a per-node limit among principals.
 //!
-//! A token may use three quarters of what the other tokens leave. So an application that is alone gets most of the node,
-//! and there is still room for the next one. Holders of the secret, and anonymous clients of a cluster that requires no
-//! tokens, are bound only by the limit itself.
+//! A token may use three quarters of the capacity that other tokens are not using. A single application can thus use
+//! most of the node while leaving room for the next one. Clients with the cluster secret, and anonymous clients of a
+//! cluster that does not require tokens, are subject only to the limit itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use crate::auth::QuotaClass;
 use crate::error::CallError;
 
-/// The use of one limit, by token.
+/// Tracks the usage of one limit per token.
 #[derive(Debug)]
 pub(crate) struct FairShares {
-    /// The name of the share in errors.
+    /// The name used in error messages.
     limit_name: &'static str,
     capacity: usize,
     usage: Arc<Mutex<ShareUsage>>,
@@ -28,7 +28,7 @@ struct ShareUsage {
     by_token: BTreeMap<TokenHash, usize>,
 }
 
-/// One unit of a share. Dropping it frees the unit.
+/// One unit of a share, released when dropped.
 #[derive(Debug)]
 pub(crate) struct SharePermit(Option<(Arc<Mutex<ShareUsage>>, TokenHash)>);
 
@@ -37,7 +37,7 @@ impl FairShares {
         Self { limit_name, capacity, usage: Arc::default() }
     }
 
-    /// Takes one unit, unless the principal has used up its share.
+    /// Acquires one unit. Fails if the principal has used up its share.
     pub(crate) fn try_acquire(&self, quota_class: QuotaClass) -> Result<SharePermit, CallError> {
         let QuotaClass::Token(token) = quota_class else { return Ok(SharePermit(None)) };
         let mut usage = self.usage.lock();

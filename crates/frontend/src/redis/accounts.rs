@@ -1,4 +1,4 @@
-//! The accounts of clients, found by their passwords, or by tokens of the cluster.
+//! Client accounts, looked up by configured password or by access token.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::auth::{PasswordPrincipal, QuotaClass, has_token_prefix};
 use crate::calls::{CallHandler, CallTiming};
 use crate::options::{DEFAULT_USER, PASSWORD_BYTES_MAX, RedisOptions};
 
-/// What a connection acts for.
+/// The user and namespace of a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) user: String,
@@ -17,30 +17,29 @@ pub(super) struct Account {
     credential: Credential,
 }
 
-/// What a client has logged in with.
+/// The credential that a client authenticated with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Credential {
     None,
-    /// A password of this node's configuration.
+    /// A password from this node's configuration.
     Password(TokenHash),
     Token(TokenHash),
 }
 
 impl Account {
-    /// The account of a connection that did not log in yet. It can do nothing else.
+    /// Returns the placeholder account for commands that are allowed before authentication.
     pub(super) fn anonymous() -> Self {
         Self { user: String::new(), namespace: String::new(), credential: Credential::None }
     }
 
-    /// The account of a caller that has this token. It works in the namespace of the node's other clients if it may,
-    /// and otherwise in the first of its own.
+    /// Builds the account for an access token. It uses the node's default Redis namespace if the token covers it, and
+    /// otherwise the token's first namespace.
     fn from_token(entry: &AccessEntry, token: TokenHash, default_namespace: &str) -> Self {
         let first = || entry.namespaces.first().map_or(default_namespace, |pattern| pattern.trim_end_matches('*'));
         let namespace = if entry.covers(default_namespace) { default_namespace } else { first() };
         Self { user: entry.name.clone(), namespace: namespace.to_owned(), credential: Credential::Token(token) }
     }
 
-    /// Which quotas apply to its clients.
     pub(super) fn quota_class(&self, calls: &CallHandler) -> QuotaClass {
         match self.credential {
             Credential::None => calls.quota_class(None),
@@ -49,7 +48,7 @@ impl Account {
         }
     }
 
-    /// Who its clients are to the cluster.
+    /// Returns the principal that the cluster authorizes this account's commands as.
     pub(super) async fn principal(&self, calls: &CallHandler, time: CallTiming) -> Option<Principal> {
         match self.credential {
             Credential::None => None,
@@ -59,7 +58,7 @@ impl Account {
     }
 }
 
-/// The account of a token that was granted to somebody. None: nobody has it.
+/// Returns the account for an issued access token, or `None` if the token is unknown.
 pub(super) async fn find_account_by_token(calls: &CallHandler, token: &[u8], time: CallTiming) -> Option<Arc<Account>> {
     let hash = TokenHash::from_token(token);
     let find = || {
@@ -73,26 +72,26 @@ pub(super) async fn find_account_by_token(calls: &CallHandler, token: &[u8], tim
     if !has_token_prefix(token) {
         return None;
     }
-    // This node may not know yet that the token was granted.
+    // This node may not have applied the token's creation yet.
     calls.read_barrier(time).await.ok()?;
     find()
 }
 
-/// All accounts of a node.
+/// The accounts configured on this node.
 pub(super) struct Accounts {
-    /// The account of all clients, if there are no passwords.
+    /// The account that all clients use if no passwords are configured.
     default_account: Option<Arc<Account>>,
     by_password: Vec<(PaddedPassword, Arc<Account>)>,
 }
 
-/// A password, padded so that all have one length. Comparing two of them takes the same time wherever they differ.
+/// A password padded to a fixed length, so that it can be compared in constant time.
 struct PaddedPassword {
     bytes: [u8; PASSWORD_BYTES_MAX],
     length: u64,
 }
 
 impl PaddedPassword {
-    /// None: it is longer than any password.
+    /// Returns `None` if the input exceeds the maximum password length.
     fn new(password: &[u8]) -> Option<Self> {
         let mut bytes = [0; PASSWORD_BYTES_MAX];
         bytes.get_mut(..password.len())?.copy_from_slice(password);
@@ -120,15 +119,15 @@ impl Accounts {
         Self { default_account, by_password: by_password.collect() }
     }
 
-    /// The account of a connection that did not log in. None: it must.
+    /// Returns the account for a connection that has not authenticated, or `None` if authentication is required.
     pub(super) fn default_account(&self) -> Option<Arc<Account>> {
         self.default_account.clone()
     }
 
-    /// The account of a user and password. Takes the same time for every password.
+    /// Looks up the account for a user and password. Passwords are compared in constant time.
     pub(super) fn find(&self, user: &[u8], password: &[u8]) -> Option<Arc<Account>> {
         if self.default_account.is_some() {
-            // The default user of Redis takes any password if none is set.
+            // As in Redis, the default user accepts any password if none is configured.
             return self.default_account().filter(|account| account.user.as_bytes() == user);
         }
         let presented = PaddedPassword::new(password)?;

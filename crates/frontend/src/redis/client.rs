@@ -1,4 +1,4 @@
-//! The client of one connection: its account, its protocol, and the answers to its requests.
+//! Per-connection client state, such as the account and protocol version, and command dispatch.
 
 mod identity;
 mod key_commands;
@@ -30,38 +30,38 @@ use crate::{auth, metrics};
 pub(super) use self::key_commands::PipelinedCommand;
 use self::unauthenticated::is_allowed_without_auth;
 
-/// How long a command waits for a leader if it came while an earlier one waited in vain.
+/// How long a command waits for a leader if it arrived while an earlier command was timing out waiting for one.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_millis(25);
 
-/// The state of a connection, without its bytes.
+/// The state of a connection, excluding its I/O buffers.
 pub(super) struct RedisClient {
     id: u64,
     peer: SocketAddr,
     stream: ClientStream,
     slot: Arc<ConnectionSlot>,
     protocol: Protocol,
-    /// None: the client must log in first.
+    /// `None` until the client authenticates, if a password is required.
     account: Option<Arc<Account>>,
     name: Bytes,
     library_name: Bytes,
     library_version: Bytes,
     transactions: TransactionState,
     subscriptions: Subscriptions,
-    /// The client asked for this database, but there is only number 0. It may have ignored the error.
+    /// The nonzero database that the client tried to select. Only database 0 exists, but the client may have ignored
+    /// the error.
     rejected_database: Option<i32>,
-    /// An earlier command waited for a leader in vain. Those that came meanwhile wait only briefly: otherwise each
-    /// would wait as long, one after the other.
+    /// Set after a command timed out waiting for a leader. Commands that arrived in the meantime then use a short
+    /// timeout, instead of each waiting the full time in turn.
     pub(super) is_failing_fast: bool,
 }
 
-/// The answer to a request.
 pub(super) struct CommandResponse {
     pub(super) reply: Reply,
-    /// Gives up what was acquired, if it is dropped before the reply is sent.
+    /// Releases any acquired locks if it is dropped before the reply is sent.
     pub(super) guard: Option<CancelGuard>,
-    /// Whether the connection ends after the reply.
+    /// Whether to close the connection after sending the reply.
     pub(super) closes_connection: bool,
-    /// Whether the cluster carried the command out. None: the cluster was not asked.
+    /// Whether the cluster executed the command, or `None` if the command did not involve the cluster.
     pub(super) was_executed: Option<bool>,
 }
 
@@ -103,17 +103,14 @@ impl RedisClient {
         }
     }
 
-    /// The protocol of the replies.
     pub(super) fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// Whether the client must log in first.
     fn needs_auth(&self) -> bool {
         self.account.is_none()
     }
 
-    /// Answers one request.
     pub(super) async fn handle_request(&mut self, server: &RedisServer, request: &Request) -> CommandResponse {
         server.count_command();
         let is_authenticated = self.update_quota_class(server);
@@ -152,7 +149,7 @@ impl RedisClient {
         self.finish_call(call, result, is_exec)
     }
 
-    /// Counts an answer.
+    /// Records a call's result in the metrics and converts an error to a reply.
     fn finish_call(
         &self,
         call: CallTimer,
@@ -243,8 +240,8 @@ impl RedisClient {
         Ok(reply.into())
     }
 
-    /// Refuses commands about keys after the client was refused its database. A client that ignored the error must not
-    /// share the locks of database 0.
+    /// Rejects key commands after a failed `SELECT`, so that a client that ignored the error does not share the locks
+    /// of database 0.
     fn check_database(&self, command: &Command) -> Result<(), CommandError> {
         match self.rejected_database {
             Some(number) if !command.keys().is_empty() => Err(CommandError::rejected(
@@ -259,7 +256,7 @@ impl RedisClient {
         }
     }
 
-    /// Refuses most commands of a subscriber over RESP2, which cannot tell their replies from messages.
+    /// Rejects most commands from a RESP2 subscriber, because RESP2 cannot distinguish replies from published messages.
     fn reject_in_subscriber_mode(&self, command: &Command) -> Option<Reply> {
         let is_subscriber_mode = self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty();
         let is_always_allowed =
@@ -272,7 +269,7 @@ impl RedisClient {
         })
     }
 
-    /// The next message of the subscriptions. See [`Subscriptions::next`].
+    /// Waits for the next subscription message. See [`Subscriptions::next`].
     pub(super) async fn next_message(&mut self) -> Result<Reply, CallError> {
         self.subscriptions.next().await
     }
@@ -321,7 +318,7 @@ impl RedisClient {
         Ok(CommandResponse { guard, was_executed: Some(true), ..reply.into() })
     }
 
-    /// Who calls, for a command that takes a right.
+    /// Resolves the client's identity for a command that requires authorization.
     async fn resolve_identity(&self, server: &RedisServer, account: &Account, time: CallTiming) -> auth::ClientContext {
         let identity = self.identity_with(account.principal(server.calls(), time).await);
         identity.count_if_anonymous();
@@ -353,7 +350,7 @@ impl RedisClient {
         SentinelClient { peer_ip, local_ip: self.stream.local_ip().unwrap_or(peer_ip) }
     }
 
-    /// The time of a command that begins now.
+    /// Returns the start time and deadline for a command that starts now.
     fn call_time(&self, server: &RedisServer) -> CallTiming {
         let is_failing_fast = self.is_failing_fast && server.calls().node().leader().borrow().is_none();
         CallTiming::start(is_failing_fast.then_some(FAIL_FAST_TIMEOUT), server.calls().options())

@@ -1,5 +1,5 @@
-//! Whether this node is in touch with its cluster. If not, others may go on without it, and its clients should go to
-//! them.
+//! Tracks whether this node is in contact with its cluster. If it is not, the other nodes may continue without it, and
+//! its clients should move to them.
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -10,12 +10,12 @@ pub(crate) struct ClusterContact(Mutex<ContactState>);
 #[derive(Default)]
 struct ContactState {
     is_lost: bool,
-    /// Ends the connections that are open now.
+    /// Canceled to close the currently open connections.
     disconnect: CancellationToken,
 }
 
 impl ClusterContact {
-    /// Notes whether the node is in touch. If not, its clients are sent away.
+    /// Records whether the node is in contact with its cluster, and disconnects its clients if not.
     pub(crate) fn set_connected(&self, is_connected: bool) {
         let mut state = self.0.lock();
         state.is_lost = !is_connected;
@@ -24,7 +24,8 @@ impl ClusterContact {
         }
     }
 
-    /// Cancelled when the client of a new connection should go to another node. None: it should do so now.
+    /// Returns a token that is canceled when a new connection's client should move to another node, or `None` if
+    /// contact is already lost.
     pub(super) fn disconnect_token(&self) -> Option<CancellationToken> {
         let state = self.0.lock();
         (!state.is_lost).then(|| state.disconnect.clone())

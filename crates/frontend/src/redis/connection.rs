@@ -1,8 +1,8 @@
-//! One connection: reads requests and sends replies, strictly in order and within bounds. Requests that have come
-//! together may be under way together, as [`super::pipeline`] says.
+//! Serves one connection. Requests are read and replied to strictly in order, with bounded buffers. Requests that
+//! arrive together may run concurrently, as described in [`super::pipeline`].
 //!
-//! A lock that was acquired belongs to the client once the last byte of its reply was written. If the connection breaks
-//! before that, the node gives the lock up.
+//! An acquired lock belongs to the client once the last byte of its reply has been written. If the connection fails
+//! before that, the node releases the lock.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,30 +27,31 @@ use crate::accept::read_throttle;
 use crate::auth::QuotaClass;
 use crate::calls::CancelGuard;
 
-/// If a command fails after so long, it has waited for a leader. The commands that came meanwhile then wait only
-/// briefly.
+/// A command that fails after this long is assumed to have waited for a leader. Commands that arrived in the meantime
+/// then fail fast.
 const FAIL_FAST_THRESHOLD: Duration = Duration::from_secs(1);
-/// A read has room for so many bytes at least.
+/// Minimum free space in the input buffer before each read.
 const READ_BUFFER_BYTES: usize = 8 * 1024;
-/// Buffers that have held more are freed when they are empty. Most connections are idle most of the time.
+/// Buffers that grew beyond this size are freed once they are empty, because most connections are idle most of the
+/// time.
 const IDLE_BUFFER_BYTES_MAX: usize = 64 * 1024;
-/// The replies to pipelined commands are sent together. They go out once they have so many bytes,
+/// Replies to pipelined commands are batched, and flushed once they reach this size.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
-/// once the first of them is so old,
+/// Batched replies are flushed once the oldest has waited this long.
 const REPLY_DELAY_MAX: Duration = Duration::from_millis(5);
-/// or once they tell of so many acquired locks.
+/// Batched replies are flushed once this many of them report a grant.
 const UNSENT_GRANTS_MAX: usize = 64;
-/// A client may end its sending side and still read. If it has gone altogether, its kernel refuses the first byte of a
-/// reply within this time.
+/// How long to wait for a TCP reset after sending the first reply byte to a half-closed connection. A reset means that
+/// the client has fully closed it and is no longer reading.
 const RESET_TIMEOUT: Duration = Duration::from_millis(200);
-/// After its last reply, a client may go on sending so many bytes for so long. Closing at once could take the reply
-/// from it.
+/// After the last reply, up to this many bytes are drained for up to `LINGER_TIMEOUT`. Closing immediately could reset
+/// the connection and discard the reply.
 const LINGER_BYTES_MAX: usize = Decoder::REQUEST_BYTES_MAX;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Parsing so many bytes of a script costs about as much as a short command.
+/// Parsing this many bytes of a script costs about as much as a short command.
 const BYTES_PER_BUDGET_UNIT: usize = 256;
 
-/// What the decoder finds in the bytes that have come.
+/// The next buffered request, or `None` if it is incomplete.
 type DecodeResult = Result<Option<Request>, ProtocolError>;
 
 pub(super) struct RedisConnection {
@@ -59,30 +60,29 @@ pub(super) struct RedisConnection {
     decoder: Decoder,
     input: BytesMut,
     output: BytesMut,
-    /// The most bytes that one of the two buffers has held. Their capacity does not tell that after bytes were taken
-    /// off.
+    /// The peak length of either buffer. Capacity does not reflect this once bytes have been consumed from the front.
     peak_buffer_bytes: usize,
-    /// When the first reply in `output` must be sent.
+    /// Deadline for sending the first reply in `output`.
     flush_deadline: Option<Instant>,
-    /// What unsent replies tell as acquired, in the order of the replies.
+    /// The grants reported by unsent replies, in reply order.
     unsent_grants: VecDeque<UnsentGrant>,
-    /// When the request at the front of `input` must be complete.
+    /// Deadline for receiving the rest of the request at the front of `input`.
     request_deadline: Option<Instant>,
-    /// Bytes that an unauthenticated client has sent, and not queued for.
+    /// Bytes received from an unauthenticated client that have not been charged to the throttle yet.
     unmetered_bytes: usize,
-    /// The client has ended its sending side.
+    /// Whether the client has shut down its write side.
     is_half_closed: bool,
-    /// The client still reads after its last byte.
+    /// Whether the client is known to still be reading after its half-close.
     is_confirmed_reading: bool,
     stop: CancellationToken,
-    /// The client should go to another node. Until then it gets all answers.
+    /// Canceled when the client should move to another node. Requests already received still get their replies.
     disconnect: CancellationToken,
 }
 
-/// A lock that belongs to the client once its reply was written.
+/// A grant that belongs to the client only once its reply has been written.
 struct UnsentGrant {
     guard: CancelGuard,
-    /// Where the reply ends in `output`.
+    /// The offset in `output` at which the reply ends.
     reply_end: usize,
 }
 
@@ -111,18 +111,19 @@ impl RedisConnection {
         }
     }
 
-    /// Serves the client until one of the two ends the connection, or the node stops. An error: the connection broke.
+    /// Serves the client until either side closes the connection or the node stops. Returns an error if the connection
+    /// fails.
     pub(super) async fn run(mut self, mut client: RedisClient) -> io::Result<()> {
         while self.handle_buffered_requests(&mut client).await? {
             if self.is_half_closed || self.stop.is_cancelled() {
-                // No further request will be answered.
+                // No further requests will be handled.
                 return self.stream.shutdown().await;
             }
             let leader_wait_failed = client.is_failing_fast && self.stream.unread()?.is_none_or(|bytes| bytes == 0);
             client.is_failing_fast &= !leader_wait_failed;
             let has_leader = || self.server.calls().node().leader().borrow().is_some();
             if self.disconnect.is_cancelled() || (leader_wait_failed && !has_leader()) {
-                // Another node may have a leader, and the client looks for one when it connects again.
+                // Disconnect, so that the client can reconnect to a node that has a leader.
                 break;
             }
             self.read(&mut client).await?;
@@ -130,7 +131,7 @@ impl RedisConnection {
         self.linger().await
     }
 
-    /// Answers all requests that have come. False: the connection ends with this answer.
+    /// Handles all buffered requests. Returns false if the connection must close after these replies.
     async fn handle_buffered_requests(&mut self, client: &mut RedisClient) -> io::Result<bool> {
         let mut has_handled_request = false;
         let mut next = None;
@@ -168,7 +169,7 @@ impl RedisConnection {
         if self.input.is_empty() {
             self.request_deadline = None;
             if std::mem::take(&mut self.peak_buffer_bytes) > IDLE_BUFFER_BYTES_MAX {
-                // All replies were sent.
+                // All replies have been sent, so both buffers are empty.
                 (self.input, self.output) = (BytesMut::new(), BytesMut::new());
             }
         } else if has_handled_request || self.request_deadline.is_none() {
@@ -183,7 +184,7 @@ impl RedisConnection {
         client.quota_class(&self.server) == QuotaClass::Unauthenticated
     }
 
-    /// Answers one request. True: the connection ends with this answer.
+    /// Handles one request. Returns true if the connection must close after the reply.
     async fn handle_request(&mut self, client: &mut RedisClient, request: &Request) -> io::Result<bool> {
         consume_coop_budget(&request.words).await;
         let server = Arc::clone(&self.server);
@@ -195,7 +196,8 @@ impl RedisConnection {
         Ok(last)
     }
 
-    /// Answers a command and those behind it that may be under way together with it. Returns what follows them.
+    /// Handles `first` and the following commands that can run concurrently with it. Returns the decode result that
+    /// follows them.
     async fn handle_pipeline(&mut self, client: &mut RedisClient, first: PipelinedCommand) -> io::Result<DecodeResult> {
         let server = Arc::clone(&self.server);
         let fail_fast_after = deadline_after(FAIL_FAST_THRESHOLD);
@@ -230,7 +232,8 @@ impl RedisConnection {
         Ok(next)
     }
 
-    /// Waits for an answer. Locks of earlier replies may run out meanwhile. So their replies go out when they are due.
+    /// Awaits `future`, flushing buffered replies if their deadline passes first. Otherwise the locks that they report
+    /// could expire before the client receives them.
     async fn wait_with_timed_flush<T>(&mut self, mut future: Pin<&mut impl Future<Output = T>>) -> io::Result<T> {
         if let Some(deadline) = self.flush_deadline {
             match timeout_at(deadline, &mut future).await {
@@ -241,7 +244,7 @@ impl RedisConnection {
         Ok(future.await)
     }
 
-    /// Adds a reply to those that are to be sent.
+    /// Buffers a reply, and flushes if a batching limit is reached.
     async fn buffer_reply(
         &mut self,
         client: &RedisClient,
@@ -258,7 +261,7 @@ impl RedisConnection {
         Ok(())
     }
 
-    /// Sends the replies. What they tell as acquired belongs to the client once their last byte was written.
+    /// Sends the buffered replies, disarming each grant's guard once the last byte of its reply is written.
     async fn flush(&mut self) -> io::Result<()> {
         self.flush_deadline = None;
         let mut written = 0;
@@ -279,12 +282,12 @@ impl RedisConnection {
         Ok(())
     }
 
-    /// Writes at most `bytes_max` bytes of the replies. Returns how many.
+    /// Writes at most `bytes_max` bytes of buffered replies and returns the number written.
     async fn write(&mut self, bytes_max: usize) -> io::Result<usize> {
         let write_timeout = self.server.options().unread_max;
         let writing = async {
             let written = self.stream.write(&self.output[..bytes_max]).await?;
-            // TLS may keep back what it has taken.
+            // TLS may buffer the data internally.
             self.stream.flush().await?;
             Ok::<_, io::Error>(written)
         };
@@ -296,12 +299,12 @@ impl RedisConnection {
         Ok(written)
     }
 
-    /// Waits for bytes of the client and reads them, or waits for a message of its subscriptions.
+    /// Waits until input or a subscription message arrives, and buffers it.
     async fn read(&mut self, client: &mut RedisClient) -> io::Result<()> {
         if !self.is_unauthenticated(client) {
             self.unmetered_bytes = 0;
         } else if self.unmetered_bytes > read_throttle::UNTHROTTLED_BYTES {
-            // Empty lines are no requests, and would not be throttled otherwise.
+            // Empty lines are not requests, so they would otherwise escape throttling.
             let queued = self
                 .server
                 .calls()
@@ -321,7 +324,7 @@ impl RedisConnection {
             () = self.stop.cancelled() => {}
             () = self.disconnect.cancelled() => {}
             read = read => self.is_half_closed = read? == 0,
-            // It is sent before the next read.
+            // The message is flushed before the next read.
             message = client.next_message() => {
                 message.map_err(io::Error::other)?.encode(client.protocol(), &mut self.output);
             }
@@ -331,11 +334,11 @@ impl RedisConnection {
         Ok(())
     }
 
-    /// Notes whether the client has ended its sending side meanwhile, or has gone. To see that end, it reads what comes
-    /// before, within the bound of a request.
+    /// Checks whether the client has half-closed or closed the connection. To reach EOF, this reads ahead by up to the
+    /// maximum request size.
     fn detect_half_close(&mut self) -> io::Result<()> {
         while !self.is_half_closed {
-            // This asks the kernel. The runtime knows only what it was last told.
+            // Query the kernel directly, because the runtime's readiness state may be stale.
             match self.stream.unread()? {
                 Some(0) => self.is_half_closed = true,
                 Some(_) if self.input.len() < Decoder::REQUEST_BYTES_MAX => {
@@ -350,9 +353,9 @@ impl RedisConnection {
         Ok(())
     }
 
-    /// Finds out whether a client that has ended its sending side still reads. If it has gone, its kernel refuses the
-    /// first byte of the replies, and the node gives up what was acquired. A client that still reads loses
-    /// [`RESET_TIMEOUT`] once.
+    /// Checks whether a half-closed client is still reading. If it has disconnected, the first reply byte triggers a
+    /// reset, and the node releases the undelivered grants. A client that is still reading is delayed once by
+    /// [`RESET_TIMEOUT`].
     async fn wait_for_reset(&mut self) -> io::Result<()> {
         match timeout(RESET_TIMEOUT, self.stream.tcp().ready(Interest::ERROR)).await {
             Ok(Ok(_)) => Err(self.stream.tcp().take_error()?.unwrap_or_else(|| io::ErrorKind::ConnectionReset.into())),
@@ -364,7 +367,7 @@ impl RedisConnection {
         }
     }
 
-    /// Closes the connection so that the client can still read the last reply.
+    /// Closes the connection gracefully, so that the client can still read the last reply.
     async fn linger(mut self) -> io::Result<()> {
         self.stream.shutdown().await?;
         let drain = async {
@@ -383,15 +386,15 @@ impl RedisConnection {
     }
 }
 
-/// Lets other tasks run now and then, the sooner the longer a request is. Most commands wait for something anyway, but a
-/// pipeline of those that do not would keep its thread.
+/// Consumes Tokio's cooperative budget in proportion to the request size. Most commands yield anyway, but a pipeline of
+/// commands that do not would monopolize the worker thread.
 async fn consume_coop_budget(words: &[Bytes]) {
     for _ in 0..=words.iter().map(Bytes::len).sum::<usize>() / BYTES_PER_BUDGET_UNIT {
         tokio::task::consume_budget().await;
     }
 }
 
-/// Whether the commands after this answer wait only briefly for a leader. `before`: whether this one did.
+/// Returns whether the commands after this response should fail fast if there is no leader.
 fn should_fail_fast(was_failing_fast: bool, response: &CommandResponse, fail_fast_after: Instant) -> bool {
     match response.was_executed {
         Some(true) => false,

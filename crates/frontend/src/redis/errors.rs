@@ -1,25 +1,24 @@
 //! Error replies to Redis clients.
 //!
-//! Their code is `ERR`, or `EXECABORT` for a transaction that was not carried out, or says that the client lacks a
-//! right. Do not use the other codes of Redis, because some clients act on them by themselves:
+//! The error code is `ERR`, `EXECABORT` for a discarded transaction, or one of the authentication and permission codes.
+//! Do not use Redis's other codes, because some clients react to them automatically:
 //!
-//! - go-redis sends a command again, up to three times, on LOADING, READONLY, CLUSTERDOWN, MASTERDOWN and TRYAGAIN.
+//! - go-redis retries a command up to three times on LOADING, READONLY, CLUSTERDOWN, MASTERDOWN and TRYAGAIN.
 //! - redis-py drops the connection on LOADING.
 //!
-//! A command that may have happened must not be repeated without its caller's knowledge. And a repeat does not help:
-//! the node has held the command for a leader already, as long as a call may take.
+//! A command that may have been applied must not be retried without the application's knowledge. Nor would a retry
+//! help, because the node has already waited for a leader until the call's deadline.
 
 use leasehold_redis::{CommandRejection, Reply};
 use leasehold_state_machine::DenialReason;
 
 use crate::error::{CallError, status};
 
-/// Why a command failed.
 #[derive(Debug)]
 pub(super) enum CommandError {
-    /// This node or the cluster did not carry it out, or its outcome is unknown.
+    /// The node or the cluster did not execute the command, or its outcome is unknown.
     Call(CallError),
-    /// It was understood, and refused. It had no effect.
+    /// The command was parsed and then rejected. It had no effect.
     Rejected(CommandRejection),
 }
 
@@ -36,12 +35,11 @@ impl From<CommandRejection> for CommandError {
 }
 
 impl CommandError {
-    /// Makes a refusal.
     pub(super) fn rejected(kind: &'static str, message: impl std::fmt::Display) -> Self {
         Self::Rejected(CommandRejection { kind, message: format!("ERR {message}") })
     }
 
-    /// The error reply. For `EXEC`, its code says whether nothing was carried out.
+    /// Builds the error reply. For `EXEC`, the code is `EXECABORT` if the transaction definitely had no effect.
     pub(super) fn to_reply(&self, is_exec: bool) -> Reply {
         let (message, had_no_effect) = match self {
             Self::Call(error) => {
@@ -61,18 +59,18 @@ impl CommandError {
     }
 }
 
-/// The reply to `EXEC` if one command of the transaction has this error, so that none was carried out. Clients look for
+/// Formats the error for an `EXEC` that was discarded because one of its commands failed with `error`. Clients match on
 /// the code.
 pub(super) fn exec_abort_message(error: &str) -> String {
     format!("EXECABORT Transaction discarded because of: {}", error.strip_prefix("ERR ").unwrap_or(error))
 }
 
-/// The reply to a call of an unknown script. Clients then send its body.
+/// Returns the error for an unknown script digest, which prompts clients to send the script body.
 pub(super) fn no_script_reply() -> Reply {
     Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into())
 }
 
-/// The reply to `SELECT` of another database than 0.
+/// Returns the error for a `SELECT` of any database other than 0.
 pub(super) fn no_such_database_reply() -> Reply {
     Reply::Error("ERR DB index is out of range".into())
 }

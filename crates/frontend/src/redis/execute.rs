@@ -1,22 +1,22 @@
-//! Carries out a command, a script or a transaction: looks at its keys, evaluates it, and submits one command of the
-//! log.
+//! Executes a command, script or transaction by reading its keys, evaluating it and submitting one log command.
 //!
-//! The first look is at the tables of this node, and may be old. It is enough where the command of the log verifies all
-//! that the evaluation relied on: free locks by granting them, held locks because their tokens are current. All else
-//! needs a look after a read barrier: replies without a command, refusals, and programs that looked at more keys than
-//! they act on.
+//! The first read uses this node's local state and may be stale. That is sufficient if the log command verifies
+//! everything that the evaluation relied on. An acquire verifies that its locks are free, and other commands verify
+//! that their fencing tokens are current. All other cases re-read after a read barrier: replies without a log command,
+//! rejections, and programs that read more keys than they modify.
 //!
-//! The command does not verify keys that a script only reads. So a script is atomic only over the locks that it acts
-//! on, as docs/redis.md says.
+//! The log command does not verify keys that a script only reads. A script is therefore atomic only over the locks that
+//! it modifies, as documented in docs/redis.md.
 //!
 //! # Authorization
 //!
 //! Scripts, transactions and plain commands are authorized in the same three places:
 //!
-//! 1. Before a script is parsed, and only for an unauthenticated client: `Client::authorize_unauthenticated` in
+//! 1. Before a script is parsed, and only for an unauthenticated client: `RedisClient::authorize_unauthenticated` in
 //!    `client/unauthenticated.rs` calls [`authorize`].
-//! 2. Before each evaluation: [`execute`] requires the `read` role in the client's namespace (`Caller::authorize_evaluation`).
-//!    An anonymous holder is exempt for its own locks (M92), unless the script also reads keys that it does not modify.
+//! 2. Before each evaluation: [`execute`] requires the `read` role in the client's namespace
+//!    (`CommandContext::authorize_evaluation`). An anonymous holder is exempt for its own locks (M92), unless the
+//!    script also reads keys that it does not modify.
 //! 3. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
 //!    write (`state-machine/src/machine/authorization.rs`, M89).
 
@@ -41,31 +41,31 @@ use crate::calls::{CallTiming, CancelGuard, CompareOutcome, NewTtl};
 use crate::error::CallError;
 use crate::{auth, validate};
 
-/// A command gives up after so many looks with a read barrier, because its locks go from hand to hand.
+/// A command fails after this many linearizable reads if its locks keep changing holders.
 const READ_ATTEMPTS_MAX: usize = 16;
 
-/// The client that sends a command.
+/// The client and the request that a command runs for.
 pub(super) struct CommandContext<'a> {
     pub(super) account: &'a Account,
     pub(super) identity: auth::ClientContext,
     pub(super) stream: &'a ClientStream,
     pub(super) peer: SocketAddr,
-    /// The name of its connection, from `CLIENT SETNAME`.
+    /// The connection name from `CLIENT SETNAME`.
     pub(super) client_name: &'a str,
-    /// The words of its request.
+    /// The request's command name and arguments.
     pub(super) words: &'a [bytes::Bytes],
 }
 
 impl CommandContext<'_> {
-    /// Refuses a client that may not read its namespace.
+    /// Rejects a client that lacks read access to its namespace.
     fn check_read_access(&self, server: &RedisServer) -> Result<(), CallError> {
         self.identity.check_role(&server.calls().node().state(), Role::Read, &self.account.namespace)
     }
 
-    /// Rejects a client before anything is evaluated over these locks, with an error that does not depend on them.
+    /// Authorizes evaluation over these locks. The error does not depend on their state.
     ///
-    /// An anonymous client may still renew and release what it acquired before tokens were required (M92). It proves
-    /// that by sending the owner of each lock, so it learns nothing that it did not know.
+    /// An anonymous client may still renew and release locks that it acquired before tokens were required (M92). It
+    /// proves ownership by sending the owner of each lock, so the reply reveals nothing new.
     fn authorize_evaluation(&self, server: &RedisServer, holders: &[HolderSummary]) -> Result<(), CallError> {
         let is_owned_by_client = |summary: &HolderSummary| {
             matches!(summary, HolderSummary::Exclusive(holding) if self.words.contains(&names::owner_to_value(&holding.owner))
@@ -80,7 +80,7 @@ impl CommandContext<'_> {
     }
 }
 
-/// What to carry out.
+/// A command, script or transaction to execute.
 pub(super) enum Program<'a> {
     Command(&'a KeyCommand),
     Script { script: &'a Script, keys: &'a [bytes::Bytes], args: &'a [bytes::Bytes] },
@@ -105,22 +105,23 @@ impl Program<'_> {
     }
 }
 
-/// A reply that was not sent yet. Until then, dropping the guard gives up what was acquired.
+/// A reply that has not been sent yet. Dropping the guard without disarming it releases any acquired locks.
 pub(super) struct ExecutionOutput {
     pub(super) reply: Reply,
     pub(super) guard: Option<CancelGuard>,
 }
 
-/// What the command of an effect came to.
+/// The outcome of the log command for an effect.
 enum EffectOutcome {
     Done(Option<CancelGuard>),
-    /// Nothing was done, because the locks have changed since the look.
+    /// The command had no effect, because the locks changed after they were read.
     Changed,
-    /// Nothing was done, because this lock is free, but reserved for requests in its queue.
+    /// The command had no effect, because this lock is free but reserved for its queued waiters.
     Reserved(String),
 }
 
-/// Carries out a program, within the time of the call. Waits for its turn, unless the first look is enough.
+/// Executes a program within the call's deadline. Waits for its pipeline turn unless the initial local read is
+/// sufficient.
 pub(super) async fn execute(
     server: &RedisServer,
     context: &CommandContext<'_>,
@@ -129,11 +130,11 @@ pub(super) async fn execute(
     turn: &Turn,
 ) -> Result<ExecutionOutput, CommandError> {
     let execution = Execution { server, context, time, names: lock_names(program.keys())? };
-    // Watched locks are compared with their current holders, and the tables of this node may be behind.
+    // Watched locks must be compared with their current holders, and this node's state may be stale.
     let mut is_fresh = matches!(program, Program::Transaction(prepared) if prepared.has_watched_keys());
     let mut reserved = None;
     let mut is_expensive = false;
-    // The client's previous command may not be applied here yet. Waiting for it can save a write its read barrier.
+    // The client's previous command may not be applied here yet. Waiting for it can let a write skip the read barrier.
     let is_read = matches!(program, Program::Command(command) if command.is_read_only());
     let mut lags_own_writes = !is_fresh && !is_read && server.calls().node().has_unapplied_writes();
     for _ in 0..=READ_ATTEMPTS_MAX {
@@ -151,7 +152,7 @@ pub(super) async fn execute(
         match context.authorize_evaluation(server, &locks.holders) {
             Ok(()) => {}
             Err(denied) if is_fresh => return Err(denied.into()),
-            // This node may not know yet that the token was granted.
+            // This node may not have applied the token's creation yet.
             Err(_) => {
                 is_fresh = true;
                 continue;
@@ -178,15 +179,16 @@ pub(super) async fn execute(
                 continue;
             }
         };
-        // What it acts on, its command names, and the cluster asks for the right to that.
+        // Keys that the script modifies are authorized when the command is applied. Keys that it only reads must be
+        // authorized here.
         let modified = modified_keys(&evaluation.effect);
         if is_fresh && evaluation.observed_keys.iter().any(|key| !modified.contains(key)) {
             context.check_read_access(server)?;
         }
-        // A program that looked at no lock needs no second look.
+        // A program that read no locks needs no read barrier.
         if evaluation.effect == Effect::None && (is_fresh || evaluation.observed_keys.is_empty()) {
             if !is_fresh {
-                // It has waited for nothing, and a pipeline of such scripts would keep its thread.
+                // Nothing was awaited so far, so a pipeline of such scripts would monopolize the worker thread.
                 turn.wait().await;
                 tokio::task::yield_now().await;
             }
@@ -196,14 +198,16 @@ pub(super) async fn execute(
             is_fresh = true;
             continue;
         }
-        // An extension fails if this node has not applied the previous one. In a pipeline, waiting would reorder commands.
+        // An extension fails if this node has not applied the previous one. In a pipeline, waiting would reorder
+        // commands.
         if std::mem::take(&mut lags_own_writes) && matches!(evaluation.effect, Effect::Extend { .. }) && turn.is_alone()
         {
             Box::pin(server.calls().wait_for_own_writes(time)).await;
             continue;
         }
         let modifies_held_locks = matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. });
-        // Asked after the look: what the client took elsewhere when it had given up was not seen then.
+        // This check must follow the read. If the client is still waiting now, the read cannot have seen a lock that it
+        // reacquired elsewhere after giving up.
         if modifies_held_locks && !context.stream.is_client_waiting() {
             return Err(CommandError::rejected(
                 "client_gone",
@@ -221,7 +225,7 @@ pub(super) async fn execute(
     Err(CallError::TooManyConflicts { attempts: READ_ATTEMPTS_MAX }.into())
 }
 
-/// Rejects a client that may run no program over these keys.
+/// Rejects a client that is not allowed to run any program over these keys.
 pub(super) async fn authorize(
     server: &RedisServer,
     context: &CommandContext<'_>,
@@ -235,12 +239,12 @@ pub(super) async fn authorize(
     if check().is_ok() {
         return Ok(());
     }
-    // This node may lag.
+    // This node's state may be stale.
     server.calls().read_barrier(time).await?;
     check()
 }
 
-/// The holders of the locks of these keys. Linearizable.
+/// Reads the holders of these keys' locks. The read is linearizable.
 pub(super) async fn read_holders(
     server: &RedisServer,
     context: &CommandContext<'_>,
@@ -253,7 +257,7 @@ pub(super) async fn read_holders(
     Ok(server.calls().holder_summaries(&context.account.namespace, &names, clock))
 }
 
-/// Whether the command of the effect fails unless all keys are as the evaluation saw them.
+/// Returns whether the effect's log command fails if any key that the evaluation read has changed.
 fn is_verified_on_apply(evaluation: &Evaluation) -> bool {
     let keys = modified_keys(&evaluation.effect);
     evaluation.effect != Effect::None
@@ -261,7 +265,6 @@ fn is_verified_on_apply(evaluation: &Evaluation) -> bool {
         && evaluation.observed_keys.iter().all(|key| keys.contains(key))
 }
 
-/// The keys that an effect acts on.
 fn modified_keys(effect: &Effect) -> &[usize] {
     match effect {
         Effect::None => &[],
@@ -278,7 +281,7 @@ fn lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>, CommandError> {
     keys.iter().map(to_lock_name).collect()
 }
 
-/// The locks of a program at one moment.
+/// The state of a program's locks at one point in time.
 struct LockSnapshot {
     holders: Vec<HolderSummary>,
     entries: Vec<Entry>,
@@ -289,7 +292,7 @@ impl LockSnapshot {
         let Execution { server, context, names, .. } = execution;
         let holders = server.calls().holder_summaries(&context.account.namespace, names, clock);
         let entry = |(name, summary): (&String, &HolderSummary)| match summary {
-            // An acquire has just found the lock reserved for its queue. To the client it exists, without an owner.
+            // An acquire just found this lock reserved for its waiters. To the client, the key exists but has no owner.
             HolderSummary::Free if reserved == Some(name) => Entry::InLockDelay { remaining_ms: 1 },
             HolderSummary::Free => Entry::Absent,
             HolderSummary::Delayed { left_ms } => Entry::InLockDelay { remaining_ms: *left_ms },
@@ -302,11 +305,11 @@ impl LockSnapshot {
         Self { holders, entries }
     }
 
-    /// The holder of a key that an effect acts on.
+    /// Returns the holder of a key that an effect modifies.
     fn holder(&self, key: usize) -> Result<&leasehold_state_machine::ExclusiveHolder, CommandError> {
         match self.holders.get(key) {
             Some(HolderSummary::Exclusive(holding)) => Ok(holding),
-            // A defect of the evaluation. Nothing was done, and the client is told.
+            // Reachable only through a bug in the evaluator. The command had no effect, so return an error.
             _ => Err(CommandError::rejected(
                 "internal",
                 format!("internal error: key {key} is being modified but is not held"),
@@ -315,7 +318,6 @@ impl LockSnapshot {
     }
 }
 
-/// The execution of one program.
 struct Execution<'a> {
     server: &'a RedisServer,
     context: &'a CommandContext<'a>,
@@ -324,7 +326,8 @@ struct Execution<'a> {
 }
 
 impl Execution<'_> {
-    /// Submits the command of an effect. Refuses nothing unless the look was fresh.
+    /// Submits the log command for an effect. After a possibly stale read, a rejection is reported as `Changed` so that
+    /// the caller retries.
     async fn submit_effect(
         &self,
         locks: &LockSnapshot,
@@ -362,8 +365,8 @@ impl Execution<'_> {
         Ok(outcome)
     }
 
-    /// Replaces "for ever" in an effect by the time to live that the policy gives. Returns what the policy allowed,
-    /// too.
+    /// Replaces an infinite TTL in an effect with the TTL that the policy specifies. Also returns the policy waiver, if
+    /// any.
     fn resolve_infinite_ttl<'e>(
         &self,
         locks: &LockSnapshot,
@@ -399,7 +402,7 @@ impl Execution<'_> {
             ttl => ttl?,
         };
         if ttl_ms == 0 {
-            // In the request, 0 would mean the default.
+            // In an `AcquireRequest`, 0 would select the default TTL.
             return Err(CallError::invalid("ttl_ms", "must be at least 1").into());
         }
         let lock = |key: &usize| v1::LockRequest { name: self.names[*key].clone(), ..Default::default() };
@@ -421,7 +424,7 @@ impl Execution<'_> {
                 Ok(EffectOutcome::Reserved(held.name))
             }
             Some(AcquireResult::Held(_)) => Ok(EffectOutcome::Changed),
-            // The command was resent, and the grant of its first attempt has ended since.
+            // The command was retried, and the grant from its first attempt has since ended.
             Some(AcquireResult::Ended(_)) => Err(CallError::from(SubmitError::OutcomeUnknown).into()),
             _ => Err(CallError::UnexpectedOutcome { command: "Acquire" }.into()),
         }
@@ -469,12 +472,12 @@ impl Execution<'_> {
         ))
     }
 
-    /// The client, as `leasehold get` shows it.
+    /// Describes the client for the grant's metadata, which `leasehold get` displays.
     fn grant_metadata(&self, bytes_max: usize) -> String {
         let CommandContext { peer, client_name, .. } = self.context;
         let separator = if client_name.is_empty() { "" } else { " " };
         let mut metadata = format!("{} {peer}{separator}{client_name}", crate::metrics::Api::Redis.name());
-        // The name of a client is ASCII, so it can be cut anywhere.
+        // Client names are ASCII, so truncation cannot split a character.
         metadata.truncate(bytes_max);
         metadata
     }

@@ -1,8 +1,9 @@
-//! For fuzz targets: keys and values of Redis clients.
+//! Fuzz target for the conversion of Redis keys and values.
 
 use super::names;
 
-/// Reads a key or a value. Each value must come back from its owner, and an owner must stay one.
+/// Checks that every value round-trips through its owner encoding and that the owner is valid, then parses the input as
+/// a key.
 pub(crate) fn names(bytes: &[u8]) -> bool {
     let owner = names::value_to_owner(bytes);
     assert_eq!(names::owner_to_value(&owner), bytes);

@@ -6,12 +6,12 @@ use leasehold_redis::Reply;
 
 use super::server::RedisServer;
 
-/// The version of Redis with these commands. Clients look at it to decide which they use.
+/// The Redis version reported to clients, which use it to decide which commands to send.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
-/// One of these instead of a section means all sections.
+/// Section names that select all sections.
 const ALL_SECTIONS_ALIASES: [&str; 3] = ["all", "default", "everything"];
 
-/// The text of these sections. None means all.
+/// Renders the requested sections, or all sections if `requested` is empty.
 pub(super) fn render(server: &RedisServer, requested: &[String]) -> String {
     let all = requested.is_empty() || requested.iter().any(|section| ALL_SECTIONS_ALIASES.contains(&section.as_str()));
     let mut text = String::new();
@@ -22,7 +22,7 @@ pub(super) fn render(server: &RedisServer, requested: &[String]) -> String {
         if !text.is_empty() {
             text.push_str("\r\n");
         }
-        // Writing to a String cannot fail.
+        // Writing to a `String` cannot fail.
         let _infallible = write!(text, "# {section}\r\n");
         for (name, value) in lines {
             let _infallible = write!(text, "{name}:{value}\r\n");
@@ -31,7 +31,7 @@ pub(super) fn render(server: &RedisServer, requested: &[String]) -> String {
     text
 }
 
-/// The reply to `ROLE`. To a client, every node is a master without replicas.
+/// Builds the reply to `ROLE`. Every node presents itself as a master without replicas.
 pub(super) fn role_reply() -> Reply {
     Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }

@@ -1,18 +1,18 @@
 //! The Redis protocol, for lock libraries that were written for Redis.
 //!
-//! A request goes through these modules:
+//! A request passes through these modules:
 //!
-//! 1. `connection` reads bytes and sends replies, in order and within bounds. `pipeline` says which requests may be
-//!    under way together.
-//! 2. `client` knows the account and the protocol of the connection. Between `MULTI` and `EXEC`, `transactions` keeps
-//!    commands.
-//! 3. `execute` looks at the keys, evaluates the command, and submits one command of the log through [`crate::calls`].
-//!    Its header describes where commands and scripts are authorized.
+//! 1. `connection` reads requests and sends replies, in order and with bounded buffers. `pipeline` decides which
+//!    requests may run concurrently.
+//! 2. `client` tracks the connection's account and protocol version. `transactions` queues commands between `MULTI` and
+//!    `EXEC`.
+//! 3. `execute` reads the keys, evaluates the command and submits one log command through [`crate::calls`]. Its module
+//!    documentation describes where commands and scripts are authorized.
 //!
-//! `sentinel` names a living node to clients that look for one, and `touch` sends clients away from a node that has
-//! lost its cluster.
+//! `sentinel` directs clients to an available node, and `cluster_contact` disconnects clients from a node that has lost
+//! contact with its cluster.
 //!
-//! [`leasehold_redis`] says what commands and scripts mean, and nothing here decides about locks:
+//! [`leasehold_redis`] defines the semantics of commands and scripts, so there is no lock logic here:
 //!
 //! ```text
 //! bytes ─> Decoder ─> parse ─> command or script ─┐
@@ -23,8 +23,8 @@
 //!               (if the keys have changed: read barrier, evaluate again)
 //! ```
 //!
-//! `tests/tests/clients/redis_clients.rs` runs the published libraries against a cluster. It judges their holds by times and by
-//! fencing tokens, together with those of other clients.
+//! `tests/tests/clients/redis_clients.rs` runs the published libraries against a cluster. It checks the resulting
+//! holds, together with those of other clients, by their timestamps and fencing tokens.
 
 mod accounts;
 mod client;

@@ -1,13 +1,13 @@
-//! Keys are names of locks, and values are owners.
+//! Maps Redis keys to lock names, and Redis values to owners.
 
 use bytes::Bytes;
 
-/// The owner of a binary value begins with this.
+/// Marks an owner that is a hex-encoded value.
 const HEX_PREFIX: &str = "hex:";
-/// An error shows at most so many bytes of a key.
+/// Maximum number of key bytes to quote in an error message.
 const DISPLAYED_BYTES_MAX: usize = 64;
 
-/// The lock that a key stands for, or what is wrong with the key.
+/// Returns the lock name for a key, or an error message if the key is invalid.
 pub(super) fn key_to_lock_name(key: &[u8]) -> Result<&str, String> {
     match std::str::from_utf8(key) {
         Ok(name) if !name.chars().any(char::is_control) => Ok(name),
@@ -19,9 +19,9 @@ pub(super) fn key_to_lock_name(key: &[u8]) -> Result<&str, String> {
     }
 }
 
-/// The owner that a value stands for. No two values have the same owner.
+/// Encodes a value as an owner. Distinct values map to distinct owners.
 ///
-/// A value that is no printable text is written in hexadecimal digits. So is one that looks like such digits.
+/// A value is hex-encoded if it is empty, is not printable text, or itself starts with the hex prefix.
 pub(super) fn value_to_owner(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) if !text.is_empty() && !text.starts_with(HEX_PREFIX) && !text.chars().any(char::is_control) => {
@@ -36,13 +36,13 @@ pub(super) fn value_to_owner(value: &[u8]) -> String {
     }
 }
 
-/// The value that stands for an owner.
+/// Decodes an owner into a Redis value.
 pub(super) fn owner_to_value(owner: &str) -> Bytes {
     owner.strip_prefix(HEX_PREFIX).and_then(from_hex).unwrap_or_else(|| Bytes::copy_from_slice(owner.as_bytes()))
 }
 
-/// Reads digits in lower case only, as [`owner`] writes them. An owner from another API that looks similar stays as it
-/// is.
+/// Accepts only lowercase digits, as written by [`value_to_owner`], so that a similar-looking owner from another API is
+/// left unchanged.
 fn from_hex(digits: &str) -> Option<Bytes> {
     let digit = |byte: u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),

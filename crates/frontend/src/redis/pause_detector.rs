@@ -1,6 +1,7 @@
-//! When this process last stood still.
+//! Detects pauses of this process.
 //!
-//! What comes during a pause lies in the kernel, and is read afterwards as if it had just come.
+//! Data that arrives during a pause is buffered by the kernel, and would otherwise appear to have arrived when it is
+//! read.
 
 use std::time::Duration;
 
@@ -8,21 +9,20 @@ use leasehold_consensus::clock::deadline_after;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The time between two beats.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// If a beat is so late, the process stood still. On a busy machine, beats are some milliseconds late.
+/// A gap this long between ticks counts as a pause. On a busy machine, ticks are only a few milliseconds late.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(150);
-/// For so long after a pause, something may be read that came during it.
+/// For this long after a pause, reads may return data that arrived during it.
 const CATCH_UP_WINDOW: Duration = Duration::from_secs(1);
 
-/// Notices pauses, because its beats fail to come.
+/// Detects pauses from gaps between ticks.
 #[derive(Debug)]
 pub(super) struct PauseDetector(Mutex<TickState>);
 
 #[derive(Debug, Clone, Copy)]
 struct TickState {
     last_tick: Instant,
-    /// The beats before and after the last pause.
+    /// The times of the ticks just before and after the last pause.
     last_pause: Option<(Instant, Instant)>,
 }
 
@@ -31,12 +31,12 @@ impl PauseDetector {
         Self(Mutex::new(TickState { last_tick: deadline_after(Duration::ZERO), last_pause: None }))
     }
 
-    /// To be called at least once in each [`TICK_INTERVAL`].
+    /// Must be called at least once per [`TICK_INTERVAL`].
     pub(super) fn tick(&self) {
         self.0.lock().tick(deadline_after(Duration::ZERO));
     }
 
-    /// What is read now came at this moment or later.
+    /// Returns a lower bound on the arrival time of data that is read now.
     pub(super) fn earliest_arrival(&self) -> Instant {
         self.0.lock().earliest_arrival(deadline_after(Duration::ZERO))
     }
@@ -52,7 +52,7 @@ impl TickState {
 
     fn earliest_arrival(&self, now: Instant) -> Instant {
         match self.last_pause {
-            // Nobody has noticed the pause yet.
+            // No tick has recorded the pause yet.
             _ if now.duration_since(self.last_tick) >= PAUSE_THRESHOLD => self.last_tick,
             Some((start, end)) if now.duration_since(end) < CATCH_UP_WINDOW => start,
             _ => now,
@@ -73,7 +73,7 @@ mod tests {
             ticks.tick(at(tick));
             assert_eq!(ticks.earliest_arrival(at(tick + 20)), at(tick + 20));
         }
-        // It stands still until 5,000 ms.
+        // The process is paused until 5,000 ms.
         assert_eq!(ticks.earliest_arrival(at(5_000)), at(170), "before the next beat");
         ticks.tick(at(5_001));
         ticks.tick(at(5_051));

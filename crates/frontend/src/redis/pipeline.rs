@@ -1,16 +1,16 @@
-//! The order of commands that a client sends without waiting for the answers.
+//! Ordering of pipelined commands.
 //!
-//! Redis carries them out one after the other. Here each would then wait alone until a majority has it on disk. So
-//! commands about different keys are under way together, and share entries of the log. Nobody can tell the difference:
+//! Redis executes pipelined commands sequentially. Here, each would then wait separately for a quorum to persist it.
+//! Commands on different keys therefore run concurrently and share log entries. The difference is not observable:
 //!
-//! - They are answered in their order, and what they submit at first enters the log in their order. So when something
-//!   breaks in the middle, none of them was carried out without those before it.
-//! - A command about a key of one that is under way begins after it.
-//! - All else that a command does has to wait for its [`Turn`], for example a read. No later command begins before
-//!   that.
+//! - Replies are sent in order, and the commands' initial submissions enter the log in order. If the pipeline fails
+//!   partway, no command was applied without those before it.
+//! - A command that shares a key with one in flight starts after that one completes.
+//! - Any other work, such as a read, waits for the command's [`Turn`]. No later command starts in the meantime.
 //!
-//! There is one exception. A command submits what follows from its first look at a lock. If another client changes that
-//! lock in the same moment, the command looks again at its turn, and later ones may have been carried out by then.
+//! There is one exception. A command's initial submission is based on its first read of a lock. If another client
+//! changes that lock concurrently, the command re-reads it at its turn, and later commands may have been applied by
+//! then.
 
 use std::collections::{HashSet, VecDeque};
 use std::future::poll_fn;
@@ -22,12 +22,12 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures_util::future::{MaybeDone, maybe_done};
 
-/// The most commands of a connection that are under way together.
+/// Maximum number of concurrent commands per connection.
 const PIPELINE_DEPTH_MAX: usize = 64;
 
-/// Commands of one connection that are under way together. `F` carries out one of them.
+/// The in-flight commands of one connection. `F` is the future that executes one command.
 pub(super) struct Pipeline<F: Future> {
-    /// In their order. Only the first one is polled, after each was polled once when it began.
+    /// In request order. Each command is polled once when it starts, and after that only when it is at the front.
     in_flight: VecDeque<Pin<Box<MaybeDone<F>>>>,
     keys: HashSet<Bytes>,
     started_count: usize,
@@ -37,26 +37,26 @@ pub(super) struct Pipeline<F: Future> {
 #[derive(Default)]
 struct TurnState {
     completed_count: AtomicUsize,
-    /// A command does something that later ones must not overtake.
+    /// Set when a command does something that later commands must not overtake.
     has_barrier: AtomicBool,
 }
 
-/// The turn of a command. It comes once all commands before it are answered.
+/// A command's position in the pipeline. Its turn starts once all earlier commands have completed.
 pub(super) struct Turn(Option<(usize, Arc<TurnState>)>);
 
 impl Turn {
-    /// The turn of a command that is under way alone.
+    /// The turn of a command that runs alone, and so never waits.
     pub(super) const IMMEDIATE: Self = Self(None);
 
     pub(super) fn is_alone(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Waits for the turn. From now on no later command begins before this one is answered.
+    /// Waits until all earlier commands have completed. No further command starts until this one completes.
     pub(super) async fn wait(&self) {
         let Some((position, turns)) = &self.0 else { return };
         turns.has_barrier.store(true, Ordering::Relaxed);
-        // This needs no waker: the command is polled again when it is the first one.
+        // No waker is needed, because the command is polled again when it reaches the front.
         let is_first = || turns.completed_count.load(Ordering::Relaxed) == *position;
         poll_fn(|_| if is_first() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
@@ -69,7 +69,7 @@ impl<F: Future> Default for Pipeline<F> {
 }
 
 impl<F: Future> Pipeline<F> {
-    /// Whether a command about these keys may begin now.
+    /// Returns whether a command on these keys may start now.
     pub(super) fn can_admit(&self, keys: &[Bytes]) -> bool {
         self.started_count < PIPELINE_DEPTH_MAX
             && !self.turns.has_barrier.load(Ordering::Relaxed)
@@ -80,12 +80,12 @@ impl<F: Future> Pipeline<F> {
         self.in_flight.is_empty()
     }
 
-    /// The turn of the command that begins next.
+    /// Returns the turn for the next command to be started.
     pub(super) fn next_turn(&self) -> Turn {
         Turn(Some((self.started_count, Arc::clone(&self.turns))))
     }
 
-    /// Begins a command about these keys: it submits what it can before it waits for anything.
+    /// Starts a command on these keys and polls it once, so that its initial submission happens in order.
     pub(super) async fn start(&mut self, keys: Vec<Bytes>, command: F) {
         self.started_count += 1;
         self.keys.extend(keys);
@@ -98,7 +98,8 @@ impl<F: Future> Pipeline<F> {
         self.in_flight.push_back(command);
     }
 
-    /// The answer to the first command that has none yet. None: all are answered. It is safe to drop the future.
+    /// Waits for the output of the oldest command, or returns `None` if the pipeline is empty. This method is cancel
+    /// safe.
     pub(super) async fn next(&mut self) -> Option<F::Output> {
         let first = self.in_flight.front_mut()?;
         first.as_mut().await;
@@ -111,8 +112,8 @@ impl<F: Future> Pipeline<F> {
 
 impl<F: Future> Drop for Pipeline<F> {
     fn drop(&mut self) {
-        // The leader leaves out commands that nobody waits for any more. It must not leave out one, and take a later
-        // one.
+        // The leader skips commands whose futures were dropped. Drop in reverse order, so that it cannot skip one
+        // command and still apply a later one.
         while self.in_flight.pop_back().is_some() {}
     }
 }

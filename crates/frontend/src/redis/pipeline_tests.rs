@@ -1,4 +1,4 @@
-//! Random commands, under way together and one after the other, against a log that is applied late.
+//! Compares pipelined and sequential execution of random commands against a model log with delayed apply.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,17 +13,16 @@ use rand::{Rng, SeedableRng};
 
 use super::{PIPELINE_DEPTH_MAX, Pipeline, Turn};
 
-/// A lock that is held: its token and its owner.
+/// The fencing token and owner of a held lock.
 type ModelHolder = (usize, Bytes);
 
-/// A node and its log.
 #[derive(Default)]
 struct ModelNode {
     held: BTreeMap<Bytes, ModelHolder>,
     log: Vec<ModelEntry>,
-    /// For each entry that was applied, whether it had an effect.
+    /// For each applied entry, whether it took effect.
     applied: Vec<bool>,
-    /// All that was submitted, and all that was read, in this order.
+    /// Every submission and linearizable read, in order.
     history: Vec<String>,
 }
 
@@ -38,7 +37,7 @@ impl ModelNode {
         keys.iter().map(|key| self.held.get(key).cloned()).collect()
     }
 
-    /// Applies an entry, if the locks of its effect are still as they were seen.
+    /// Applies the next entry. It takes effect only if the locks that it modifies are unchanged since they were read.
     fn apply_next(&mut self) {
         let token = self.applied.len();
         let Some(ModelEntry { effect, keys, observed }) = self.log.get(token) else { return };
@@ -58,7 +57,8 @@ impl ModelNode {
     }
 }
 
-/// As [`super::super::execute`] does it: what follows from the first look is submitted at once, all else needs a turn.
+/// Models [`super::super::execute`]. The effect of the first read is submitted immediately, and everything else waits
+/// for the command's turn.
 async fn execute(node: &RefCell<ModelNode>, command: &KeyCommand, turn: Turn) -> Reply {
     let entry = |held: &Option<ModelHolder>| match held {
         Some((_, owner)) => Entry::Held(HeldKey { owner: owner.clone(), remaining_ms: 1_000 }),
@@ -98,8 +98,8 @@ async fn execute(node: &RefCell<ModelNode>, command: &KeyCommand, turn: Turn) ->
     }
 }
 
-/// Carries out commands, at most so many at once. Returns the replies, all that happened, and how many commands joined
-/// others.
+/// Runs the commands with at most `depth_max` in flight. Returns the replies, the history, and the number of commands
+/// that overlapped with an earlier one.
 fn run(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> (Vec<Reply>, Vec<String>, usize) {
     let (node, mut replies, mut overlapped) = (RefCell::new(ModelNode::default()), Vec::new(), 0);
     let mut commands = commands.iter().peekable();

@@ -1,4 +1,5 @@
-//! What Redis allows although it makes a lock unsafe. The configuration decides, and each use is counted and logged.
+//! Policies for operations that Redis allows but that make a lock unsafe. The configuration determines whether they are
+//! allowed, and each use is counted and logged.
 
 use leasehold_consensus::AUDIT_TARGET;
 use leasehold_redis::Effect;
@@ -10,18 +11,18 @@ use super::execute::CommandContext;
 use crate::metrics::{self, Api};
 use crate::options::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
 
-/// What a policy allowed, as it is counted and logged.
+/// An unsafe operation that a policy allowed, identified by its label in metrics and the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PolicyWaiver(pub(super) &'static str);
 
-/// What a policy allowed, and for which keys.
+/// A waiver and the indices of the keys that it applies to.
 pub(super) type WaivedKeys<'a> = Option<(PolicyWaiver, &'a [usize])>;
 
 const SET_WITHOUT_TTL: PolicyWaiver = PolicyWaiver("set_without_ttl");
 const DEL_WITHOUT_OWNER_CHECK: PolicyWaiver = PolicyWaiver("del_without_owner_check");
 const EXPIRE_WITHOUT_OWNER_CHECK: PolicyWaiver = PolicyWaiver("expire_without_owner_check");
 
-/// The time to live of an acquire, and what a policy allowed for it.
+/// Returns the TTL for an acquire. If none was requested, applies the policy and also returns the waiver.
 pub(super) fn resolve_ttl(
     requested_ms: Option<u64>,
     options: &RedisOptions,
@@ -42,7 +43,8 @@ pub(super) fn resolve_ttl(
     Ok((default_ms.clamp(limits.ttl_ms_min, limits.ttl_ms_max), Some(SET_WITHOUT_TTL)))
 }
 
-/// The keys of an effect whose owner was not compared. An error: the policy refuses that.
+/// Applies the policy to the keys that an effect modifies without comparing their owner. Returns those keys if the
+/// policy allows it, and an error otherwise.
 pub(super) fn enforce_owner_check<'a>(
     effect: &'a Effect,
     options: &RedisOptions,
@@ -65,7 +67,7 @@ pub(super) fn enforce_owner_check<'a>(
     }
 }
 
-/// Counts and logs what a policy allowed, after it was done.
+/// Counts and logs a waiver, after the operation has been applied.
 pub(super) fn audit(waiver: PolicyWaiver, context: &CommandContext<'_>, lock: &str, token: u64, owner: &str) {
     metrics::record_redis_unchecked(waiver.0);
     warn!(

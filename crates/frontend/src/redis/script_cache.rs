@@ -1,5 +1,5 @@
-//! The scripts that clients call by their SHA-1. Any of them may be dropped, because a client answers `NOSCRIPT` with
-//! the body.
+//! The cache of scripts that clients call by SHA-1 digest. Eviction is safe, because clients respond to `NOSCRIPT` by
+//! resending the body.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 use leasehold_redis::{CommandRejection, Script, Sha1, sha1};
 use parking_lot::Mutex;
 
-/// The scripts of one node, within bounds. Those that were not used for the longest time are dropped first.
+/// An LRU cache of this node's scripts, bounded by count and total size.
 pub(super) struct ScriptCache {
     entries_max: usize,
     bytes_max: usize,
-    /// Never dropped.
+    /// Built-in scripts, which are never evicted.
     preloaded: HashMap<Sha1, Arc<Script>>,
     lru: Mutex<ScriptLru>,
 }
@@ -19,7 +19,7 @@ pub(super) struct ScriptCache {
 #[derive(Default)]
 struct ScriptLru {
     scripts: HashMap<Sha1, CachedScript>,
-    /// By their last use. The key is a count of all uses.
+    /// Digests, keyed by the value of `use_counter` at their last use.
     by_last_use: BTreeMap<u64, Sha1>,
     use_counter: u64,
     bytes: usize,
@@ -37,17 +37,17 @@ impl ScriptCache {
         Self { entries_max, bytes_max, preloaded, lru: Mutex::default() }
     }
 
-    /// A script that is preloaded, or was sent and not dropped.
+    /// Returns a preloaded or cached script.
     pub(super) fn get(&self, digest: Sha1) -> Option<Arc<Script>> {
         self.preloaded.get(&digest).cloned().or_else(|| self.lru.lock().get(digest))
     }
 
-    /// Whether there is a script. This does not count as a use.
+    /// Returns whether a script is available, without updating the LRU order.
     pub(super) fn contains(&self, digest: Sha1) -> bool {
         self.preloaded.contains_key(&digest) || self.lru.lock().scripts.contains_key(&digest)
     }
 
-    /// Parses a body, and keeps the script.
+    /// Parses and caches a script, unless it is already cached.
     pub(super) fn load(&self, body: &[u8]) -> Result<(Sha1, Arc<Script>), CommandRejection> {
         let digest = sha1(body);
         if let Some(script) = self.get(digest) {
@@ -58,7 +58,7 @@ impl ScriptCache {
         Ok((digest, script))
     }
 
-    /// Drops all scripts but the preloaded ones.
+    /// Evicts all scripts except the preloaded ones.
     pub(super) fn flush(&self) {
         *self.lru.lock() = ScriptLru::default();
     }

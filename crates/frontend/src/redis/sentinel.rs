@@ -1,10 +1,11 @@
-//! Redis Sentinel, as far as clients use it to find a server that lives.
+//! The subset of Redis Sentinel that clients use to find an available server.
 //!
-//! Every node can carry out every command. So each is a master to its clients, and each names one of the living nodes to
-//! a client that asks for the master. All nodes name the same one to the same client ([`place`]), because clients ask
-//! several and compare. When that node fails, subscribers of `+switch-master` are told of the next one ([`master_watcher`]).
+//! Every node can execute every command, so each one acts as a master to its clients. When a client requests the
+//! master, a node returns one of the available nodes. All nodes return the same one for a given client
+//! ([`assignment`]), because clients query several and compare the results. When that node fails, subscribers of
+//! `+switch-master` are notified of its replacement ([`master_watcher`]).
 //!
-//! Clients may ask without a password or token, and then learn addresses and nothing else.
+//! Sentinel commands require no password or token, and reveal only addresses.
 
 mod assignment;
 mod master_watcher;
@@ -15,7 +16,7 @@ pub(super) use self::assignment::SentinelClient;
 pub(super) use self::master_watcher::MasterWatcher;
 pub(super) use self::monitor::SentinelMonitor;
 
-/// The name of the master, as in Redis' own examples. Most clients insist on one.
+/// The master name, as in Redis's own examples. Most clients require one.
 const MASTER_NAME: &str = "mymaster";
-/// Subscribers of this channel are told when their master is another one.
+/// The channel that notifies subscribers when their master changes.
 pub(super) const SWITCH_MASTER_CHANNEL: &[u8] = b"+switch-master";

@@ -1,4 +1,4 @@
-//! The port: accepts connections within a bound, and gives each a task of its own.
+//! The Redis listener. It accepts connections up to a limit and spawns a task for each.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,26 +31,27 @@ use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 use crate::options::RedisOptions;
 use crate::quota::RateLimiter;
 
-/// The pause after a failed accept, for example for want of file descriptors.
+/// Delay after a failed accept, for example when file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// What a rejected client is told, as Redis words it.
+/// Sent when the connection limit is reached. The wording matches Redis.
 const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
-/// What a client is told while this node has lost touch with its cluster.
+/// Sent to new connections while this node has lost contact with its cluster.
 const NO_LEADER_REPLY: &[u8] = b"-ERR this node has no leader: connect to another node\r\n";
-/// The kernel probes a connection that was silent for so long. The node closes no idle connection, because lock
-/// libraries keep theirs in pools for hours and do not ping.
+/// Idle time before the kernel sends TCP keepalive probes. The node never closes idle connections, because lock
+/// libraries keep them pooled for hours without pinging.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-/// The time between two probes.
+/// The interval between keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// The kernel breaks a connection after so many probes without an answer.
+/// The kernel closes a connection after this many unacknowledged probes.
 const KEEPALIVE_PROBES: u32 = 4;
-/// The most commands that are under way beside earlier ones of their connections. Beyond that, each connection has one.
-/// So pipelines do not fill the queue of the leader, where all other commands wait, too.
+/// Node-wide limit on commands that run concurrently with an earlier command of their connection. At the limit, each
+/// connection runs one command at a time. This keeps pipelines from filling the leader's queue, which all other
+/// commands share.
 const PIPELINED_COMMANDS_MAX: usize = 8_192;
-/// Runs per second of scripts that exceed [`leasehold_redis::Budget::small`]. No lock library sends one.
+/// Rate limit for scripts that exceed [`leasehold_redis::Budget::small`]. No lock library sends such scripts.
 const EXPENSIVE_SCRIPTS_PER_SECOND: u32 = 20;
 
-/// What all Redis connections of a node share.
+/// State shared by all Redis connections of a node.
 pub(super) struct RedisServer {
     calls: Arc<CallHandler>,
     node_id: u64,
@@ -68,7 +69,7 @@ pub(super) struct RedisServer {
     expensive_script_limiter: Arc<RateLimiter>,
 }
 
-/// Counts for `INFO`.
+/// Counters reported by `INFO`.
 pub(super) struct ServerStats {
     pub(super) connected_clients: u64,
     pub(super) total_connections: u64,
@@ -136,12 +137,13 @@ impl RedisServer {
         &self.sentinel
     }
 
-    /// Lets a command be under way beside an earlier one of its connection. None: there are too many.
+    /// Returns a permit to run a command concurrently with an earlier one on its connection, or `None` if the node-wide
+    /// limit is reached.
     pub(super) fn try_acquire_pipeline_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.pipeline_permits.try_acquire().ok()
     }
 
-    /// Waits until an expensive script may run. Fails at once if that would be after the deadline of the call.
+    /// Waits until an expensive script may run. Fails immediately if that would be after the call's deadline.
     pub(super) async fn throttle_expensive_script(&self, time: CallTiming) -> Result<(), CallError> {
         let queued = self.expensive_script_limiter.reserve(Duration::from_secs(1) / EXPENSIVE_SCRIPTS_PER_SECOND);
         if queued.ready_at > time.deadline() {
@@ -152,7 +154,6 @@ impl RedisServer {
         Ok(())
     }
 
-    /// Counts a command that was read.
     pub(super) fn count_command(&self) {
         self.total_commands.fetch_add(1, Ordering::Relaxed);
     }
@@ -167,7 +168,7 @@ impl RedisServer {
         }
     }
 
-    /// Counts a connection until the result is dropped. Returns its id, too.
+    /// Returns a new connection id and a guard that counts the connection as open until it is dropped.
     fn track_connection(self: &Arc<Self>) -> (u64, TrackedConnection) {
         self.connected_clients.fetch_add(1, Ordering::Relaxed);
         let id = self.total_connections.fetch_add(1, Ordering::Relaxed) + 1;
@@ -175,7 +176,7 @@ impl RedisServer {
     }
 }
 
-/// An open connection. Dropping this ends its count.
+/// Counts a connection as open until dropped.
 struct TrackedConnection {
     server: Arc<RedisServer>,
     _gauge_guard: ConnectionGaugeGuard,
@@ -187,8 +188,8 @@ impl Drop for TrackedConnection {
     }
 }
 
-/// Serves the port until `stop`. Then each connection finishes its current command, and this returns once all have
-/// ended. `cut` breaks them.
+/// Accepts connections until `stop` is canceled. Each connection then finishes its current command, and this function
+/// returns once all have closed. Canceling `abort` closes them immediately.
 pub(crate) async fn serve(
     listener: TcpListener,
     calls: Arc<CallHandler>,
@@ -205,7 +206,8 @@ pub(crate) async fn serve(
     let security = server.calls().options().security.clone();
     let tls_port = security.map(|security| security.port(Protocol::Redis, Api::Redis.name()));
     loop {
-        // A burst of connections must not hold up other tasks, and an evicted one should close before the next.
+        // Yield so that a burst of connections does not starve other tasks, and an evicted connection can close before
+        // the next accept.
         tokio::task::yield_now().await;
         server.pause_detector.tick();
         let accepted = tokio::select! {
@@ -230,7 +232,7 @@ pub(crate) async fn serve(
             } else {
                 rejections.record(&format_args!("this port has reached its limit of {max} connections"));
             }
-            // A new socket has room in its buffer. If this fails, the client only sees the end.
+            // A new socket has buffer space. If the write fails anyway, the client just sees the connection close.
             let _sent = stream.try_write(MAX_CLIENTS_REPLY);
             continue;
         };
@@ -243,7 +245,8 @@ pub(crate) async fn serve(
         configure_socket(&stream, peer);
         let (id, tracked) = server.track_connection();
         let (server, tls_port) = (Arc::clone(&server), tls_port.clone());
-        // Awaited before every read, and tokens of its own share no mutex or list with other connections.
+        // These tokens are awaited before every read. Child tokens avoid sharing a mutex and waiter list with other
+        // connections.
         let (stop, disconnect) = (stop.child_token(), disconnect.child_token());
         let (abort, open_connections) = (slot.close.clone(), open_connections.subscribe());
         runtime::spawn(async move {

@@ -1,12 +1,12 @@
-//! The connection to a client, as commands see it: whether somebody still waits for the answer.
+//! A client connection that lets commands check whether the client is still waiting for the reply.
 //!
-//! A client that gets no answer closes its connection, and takes its lock anew through another node. Its unlock or
-//! extension may only be about to begin here, and names the lock by its owner. So it would act on the new hold. To
-//! prevent this, a command looks at its locks first, and then asks whether its client is there. If it is, the holds
-//! that the command saw are not later ones.
+//! A client that gets no reply closes its connection and reacquires its lock through another node. Its earlier unlock
+//! or extension may still be pending here, and because it identifies the lock by owner, it would affect the new grant.
+//! To prevent this, a command first reads its locks and then checks that the client is still connected. If it is, the
+//! grants that the command read cannot be newer ones.
 //!
-//! A client may also end its sending side and still read, or go without reading. Its command counts, too. So the end
-//! of the stream says that the client gave up only if it came well after the command.
+//! A client may also half-close and keep reading, or disconnect without waiting for the reply. Its command must still
+//! run. EOF therefore means that the client gave up only if enough time has passed since the command arrived.
 
 use std::borrow::Borrow;
 use std::io;
@@ -28,21 +28,21 @@ use tokio::time::Instant;
 
 use super::pause_detector::PauseDetector;
 
-/// No client gives up sooner.
+/// No client times out sooner than this.
 const CLIENT_TIMEOUT_MIN: Duration = Duration::from_millis(50);
-/// With TLS 1.3 a client says that it closes the connection (`close_notify`), in so many bytes. No command is as short.
+/// Size of the TLS 1.3 `close_notify` record that a client sends before closing. No encrypted command is this short.
 const CLOSE_NOTIFY_BYTES: usize = 24;
 
-/// A connection that is shared by those who read and write, and those who only want to know about the client.
+/// A connection shared between the I/O loop and the commands that check whether the client is still waiting.
 #[derive(Clone)]
 pub(super) struct ClientStream(Arc<ClientStreamInner>);
 
 struct ClientStreamInner {
     stream: TcpStream,
     pause_detector: Arc<PauseDetector>,
-    /// What was read last came at this moment or later.
+    /// A lower bound on the arrival time of the most recently read data.
     earliest_arrival: Mutex<Instant>,
-    /// The client speaks TLS.
+    /// Whether the client uses TLS.
     expects_close_notify: AtomicBool,
 }
 
@@ -57,23 +57,24 @@ impl ClientStream {
         }))
     }
 
-    /// From now on, a client that closes the connection says so before.
+    /// Records that the client will send a TLS `close_notify` before it closes the connection.
     pub(super) fn expect_close_notify(&self) {
         self.0.expects_close_notify.store(true, Ordering::Relaxed);
     }
 
-    /// The address of this machine by which the client has reached it.
+    /// Returns the local address that the client connected to.
     pub(super) fn local_ip(&self) -> Option<IpAddr> {
         self.0.stream.local_addr().ok().map(|address| address.ip())
     }
 
-    /// Whether the client still waits for the answers to what was read, as far as this node can know.
+    /// Returns whether the client is still waiting for replies to the requests read so far, as far as this node can
+    /// determine.
     pub(super) fn is_client_waiting(&self) -> bool {
         let is_closing = match SockRef::from(&self.0.stream).peek(&mut [MaybeUninit::uninit(); CLOSE_NOTIFY_BYTES + 1])
         {
             Ok(0) => true,
             Ok(CLOSE_NOTIFY_BYTES) => self.0.expects_close_notify.load(Ordering::Relaxed),
-            // It has sent more.
+            // The client has sent more data.
             Ok(_) => false,
             Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
         };
@@ -81,7 +82,7 @@ impl ClientStream {
             || deadline_after(Duration::ZERO).duration_since(*self.0.earliest_arrival.lock()) < CLIENT_TIMEOUT_MIN
     }
 
-    /// Reads what has come, without waiting.
+    /// Reads available data without blocking.
     pub(super) fn try_read_buf(&self, buffer: &mut impl BufMut) -> io::Result<usize> {
         let read = self.0.stream.try_read_buf(buffer)?;
         if read > 0 {
@@ -105,7 +106,8 @@ impl AsyncRead for ClientStream {
             let read = self.0.stream.try_io(Interest::READABLE, || {
                 let bytes = self.try_read_buf(buffer)?;
                 has_read = true;
-                // A short read has emptied the socket. Clearing the readiness now saves a read that would block.
+                // A short read means that the socket is drained. Clearing the readiness now saves a read that would
+                // block.
                 if (1..capacity).contains(&bytes) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
             });
             match read {
@@ -147,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection over which a command has come, and its client.
+    /// Returns the server and client ends of a connection on which one command has been received.
     async fn connect_and_send_command() -> (ClientStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

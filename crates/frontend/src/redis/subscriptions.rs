@@ -1,10 +1,10 @@
-//! The subscriptions of one connection: it is told which locks become free.
+//! The subscriptions of one connection, which notify the client when locks become free.
 //!
-//! Some lock libraries publish a release on a channel, so that waiting clients need not poll. Nodes pass on no messages
-//! of clients. But every node learns of each release, through any node or API, and of locks that run out. It tells its
-//! subscribers, in the form of the message that they wait for.
+//! Some lock libraries publish releases on a channel, so that waiting clients need not poll. Nodes do not relay
+//! messages published by clients. However, every node observes every expiry and every release, through any node or API,
+//! and notifies its subscribers with the message that they expect.
 //!
-//! It also tells clients of Sentinel when they should go to another node.
+//! Sentinel clients are also notified here when they should move to another node.
 
 use std::future::pending;
 
@@ -19,20 +19,20 @@ use crate::auth::ClientContext;
 use crate::calls::{AuthorizedWatch, CallTiming};
 use crate::error::CallError;
 
-/// The most channels and patterns of a connection.
+/// Maximum number of channels and patterns per connection.
 const SUBSCRIPTIONS_MAX: usize = 128;
-/// The longest channel or pattern, in bytes.
+/// Maximum length of a channel name or pattern.
 const CHANNEL_BYTES_MAX: usize = 1024;
-/// Channels of Sentinel that do not begin with a sign, as clients name them.
+/// Sentinel channels that clients subscribe to and that do not start with `+` or `-`.
 const UNPREFIXED_SENTINEL_CHANNELS: [&[u8]; 3] = [b"fix-slave-config", b"failover-end", b"failover-end-for-timeout"];
 
 /// The channels and patterns of one connection.
 #[derive(Default)]
 pub(super) struct Subscriptions {
     channels: Vec<Channel>,
-    /// Watches the client's namespace while there are subscriptions to releases.
+    /// Watches the client's namespace while it is subscribed to releases.
     watcher: Option<AuthorizedWatch>,
-    /// Follows the client's master while there are subscriptions to that.
+    /// Watches the client's master while it is subscribed to master changes.
     master_watcher: Option<MasterWatcher>,
 }
 
@@ -47,7 +47,7 @@ impl Subscriptions {
         self.channels.is_empty()
     }
 
-    /// Refuses more subscriptions than a connection may have.
+    /// Rejects a subscription that would exceed the limits on name length or count.
     pub(super) fn check_limits(
         &self,
         Subscription { is_subscribe, names, .. }: &Subscription,
@@ -65,7 +65,7 @@ impl Subscriptions {
         Err(CommandError::rejected("channel", problem))
     }
 
-    /// Watches a namespace, for subscriptions to releases.
+    /// Starts watching the namespace for releases, unless a watch is already running.
     pub(super) async fn ensure_watch(
         &mut self,
         server: &RedisServer,
@@ -80,8 +80,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Begins or ends subscriptions. The client is told of each release, and of each change of its master, after the
-    /// reply.
+    /// Subscribes or unsubscribes. The client is notified of every release and master change that follows the reply.
     pub(super) async fn apply(
         &mut self,
         server: &RedisServer,
@@ -89,7 +88,7 @@ impl Subscriptions {
         command: &Subscription,
     ) -> Reply {
         let Subscription { is_subscribe, is_pattern, names } = command;
-        // Without names, it ends all subscriptions of its kind. There is a reply even if there are none.
+        // Without names, the command removes all subscriptions of its kind. It gets a reply even if there are none.
         let mut names: Vec<Option<Bytes>> = names.iter().cloned().map(Some).collect();
         if names.is_empty() {
             let same_kind = self.channels.iter().filter(|channel| channel.is_pattern == *is_pattern);
@@ -112,7 +111,7 @@ impl Subscriptions {
 
     fn apply_one(&mut self, command: &Subscription, name: Option<Bytes>) -> Reply {
         if let Some(name) = &name {
-            // A copy, so that the buffer that it was read into is not kept as long as the connection.
+            // Copy the name, so that it does not keep the read buffer alive for the lifetime of the connection.
             let channel = Channel { name: Bytes::copy_from_slice(name), is_pattern: command.is_pattern };
             self.channels.retain(|other| *other != channel);
             self.channels.extend(command.is_subscribe.then_some(channel));
@@ -121,8 +120,9 @@ impl Subscriptions {
         Reply::Push(vec![Reply::text(command.name()), name.map_or(Reply::Nil, Reply::Bulk), Reply::Integer(count)])
     }
 
-    /// The next messages. Never resolves without subscriptions. No message is lost if the future is dropped before it
-    /// resolves. An error: releases may have been missed, and the client must subscribe again.
+    /// Waits for the next messages. Never resolves if there are no subscriptions. This method is cancel safe.
+    ///
+    /// An error means that releases may have been missed, and the client must resubscribe.
     pub(super) async fn next(&mut self) -> Result<Reply, CallError> {
         let Self { channels, watcher, master_watcher } = self;
         loop {
@@ -142,7 +142,7 @@ impl Subscriptions {
     }
 }
 
-/// The next locks that became free. Never resolves without a watch.
+/// Waits for the next locks to become free. Never resolves if there is no watch.
 async fn next_freed_locks(watcher: &mut Option<AuthorizedWatch>) -> Result<Vec<String>, CallError> {
     let Some(watcher) = watcher else { return pending().await };
     let response = watcher.next().await?;
@@ -154,7 +154,7 @@ fn is_release(event: &WatchEvent) -> bool {
     matches!(event.r#type(), Released | Expired | ForceReleased | Lost)
 }
 
-/// The next change of the client's master. Never resolves if it does not follow that.
+/// Waits for the client's master to change. Never resolves if there is no watcher.
 async fn next_master_switch(master_watcher: &mut Option<MasterWatcher>) -> String {
     match master_watcher {
         Some(master_watcher) => master_watcher.next().await,
@@ -163,7 +163,7 @@ async fn next_master_switch(master_watcher: &mut Option<MasterWatcher>) -> Strin
 }
 
 impl Channel {
-    /// The message when this lock becomes free. None: this is no channel of the lock.
+    /// Returns the message that announces the release of `lock`, or `None` if this channel does not match the lock.
     fn release_message(&self, lock: &str) -> Option<Reply> {
         if !self.is_pattern {
             return is_channel_for_lock(&self.name, lock).then(|| self.message(&self.name, lock));
@@ -176,7 +176,7 @@ impl Channel {
         is_channel_for_lock(&channel, lock).then(|| self.message(&channel, lock))
     }
 
-    /// The message when the client's master is another one. None: this is no channel for that.
+    /// Returns the message that announces a master change, or `None` if this channel does not match `+switch-master`.
     fn switch_message(&self, switch: &str) -> Option<Reply> {
         self.matches_switch_master().then(|| self.message(SWITCH_MASTER_CHANNEL, switch))
     }
@@ -195,7 +195,7 @@ impl Channel {
     }
 }
 
-/// Whether only Sentinel has such channels. No lock has one.
+/// Returns whether all requested channels are Sentinel channels, which never match a lock.
 pub(super) fn is_sentinel_subscription(subscription: &Subscription) -> bool {
     let is_sentinel_channel = |name: &Bytes| {
         let is_event = matches!(name.first(), Some(b'+' | b'-')) && !name.contains(&b':');
@@ -204,8 +204,8 @@ pub(super) fn is_sentinel_subscription(subscription: &Subscription) -> bool {
     subscription.names.iter().all(is_sentinel_channel)
 }
 
-/// Whether a channel belongs to a lock. It must begin with the lock's name up to the first colon, and end with the
-/// whole name, as in `orders-channel:orders:7`.
+/// Returns whether a channel belongs to a lock. It must start with the lock's name up to the first colon and end with
+/// the full name, as in `orders-channel:orders:7`.
 fn is_channel_for_lock(channel: &[u8], lock: &str) -> bool {
     let prefix = lock.split(':').next().unwrap_or(lock);
     channel.len() > lock.len() && channel.starts_with(prefix.as_bytes()) && channel.ends_with(lock.as_bytes())

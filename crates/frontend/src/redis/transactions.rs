@@ -1,7 +1,7 @@
-//! The transactions of one connection: `MULTI`, `EXEC`, `WATCH` and their like.
+//! Per-connection transaction state for `MULTI`, `EXEC`, `WATCH` and related commands.
 //!
-//! Between `MULTI` and `EXEC`, commands wait here. [`leasehold_redis::Transaction`] then evaluates them over one
-//! keyspace, and they become one command of the log, or nothing.
+//! Commands are queued here between `MULTI` and `EXEC`. [`leasehold_redis::Transaction`] then evaluates them over a
+//! single keyspace, producing at most one log command.
 
 use bytes::Bytes;
 use leasehold_redis::{Budget, Command, CommandRejection, Entry, Evaluation, Reply, Request, Transaction, parse};
@@ -10,40 +10,39 @@ use leasehold_state_machine::{FencingToken, HolderSummary};
 use super::errors::{self, CommandError};
 use super::server::RedisServer;
 
-/// The most commands of a transaction.
 const TRANSACTION_COMMANDS_MAX: usize = 512;
-/// The most bytes of all its commands. A connection keeps them as long as its client likes.
+/// Maximum total size of a transaction's commands. A client can keep them buffered indefinitely.
 const TRANSACTION_BYTES_MAX: usize = 64 * 1024;
-/// The most keys that a connection may watch.
+/// Maximum number of watched keys per connection.
 const WATCHED_KEYS_MAX: usize = 128;
 
-/// The open transaction of a connection, and its watched keys.
+/// A connection's open transaction and watched keys.
 #[derive(Default)]
 pub(super) struct TransactionState {
-    /// None: there was no `MULTI`.
+    /// `None` outside a transaction.
     queue: Option<CommandQueue>,
     watched: Vec<WatchedKey>,
 }
 
-/// The commands since `MULTI`.
+/// The commands queued since `MULTI`.
 #[derive(Default)]
 struct CommandQueue {
     transaction: Transaction,
     command_count: usize,
     bytes: usize,
-    /// One of them was refused, so `EXEC` carries out none.
+    /// Whether a command was rejected, in which case `EXEC` discards the transaction.
     has_rejected_command: bool,
 }
 
 struct WatchedKey {
     key: Bytes,
-    /// The holder at the `WATCH`. None: it is unknown, so the next transaction is not carried out.
+    /// The holder at the time of `WATCH`, or `None` if it is unknown, which aborts the next transaction.
     holder: Option<WatchedHolder>,
-    /// The client has read the owner since.
+    /// Whether the client has read the owner since `WATCH`.
     was_read: bool,
 }
 
-/// The holder of a lock. A `WATCH` notices if it changes. A renewal does not change it.
+/// The part of a lock's state that `WATCH` compares. A renewal does not change it.
 #[derive(Debug, PartialEq, Eq)]
 enum WatchedHolder {
     Free,
@@ -63,10 +62,10 @@ impl From<&HolderSummary> for WatchedHolder {
     }
 }
 
-/// What `EXEC` carries out.
+/// A transaction that is ready for `EXEC` to run.
 pub(super) struct PreparedTransaction {
     transaction: Transaction,
-    /// The indices of the watched keys, and their holders at the `WATCH`.
+    /// The indices of the watched keys, with their holders at the time of `WATCH`.
     watched: Vec<(usize, Option<WatchedHolder>)>,
     /// The indices of the watched keys whose owner the client has read.
     owner_checked: Vec<usize>,
@@ -81,25 +80,25 @@ impl PreparedTransaction {
         self.transaction.evaluate_with_budget(entries, &self.owner_checked, budget)
     }
 
-    /// Whether it depends on the current holder of a lock.
     pub(super) fn has_watched_keys(&self) -> bool {
         !self.watched.is_empty()
     }
 
-    /// Whether a watched lock has changed hands. `occupants` are those of its keys, in order.
+    /// Returns whether the holder of a watched lock has changed. `holders` must be in the same order as the
+    /// transaction's keys.
     pub(super) fn has_watch_conflict(&self, holders: &[HolderSummary]) -> bool {
         self.watched.iter().any(|(key, holder)| *holder != holders.get(*key).map(WatchedHolder::from))
     }
 }
 
 impl TransactionState {
-    /// Whether a command is queued, and not carried out at once.
+    /// Returns whether a command must be queued instead of being executed immediately.
     pub(super) fn should_queue(&self, command: &Command) -> bool {
         use Command::{Discard, Exec, Multi, Quit, Reset, Watch};
         self.queue.is_some() && !matches!(command, Multi | Exec | Discard | Watch(_) | Quit | Reset)
     }
 
-    /// `MULTI`.
+    /// Handles `MULTI`.
     pub(super) fn begin(&mut self) -> Reply {
         if self.queue.is_some() {
             return Reply::Error("ERR MULTI calls can not be nested".into());
@@ -108,14 +107,13 @@ impl TransactionState {
         Reply::ok()
     }
 
-    /// Notes that a command was refused. If a transaction is open, none of its commands will be carried out.
+    /// Records that a command was rejected, which aborts the open transaction, if any.
     pub(super) fn record_rejection(&mut self) {
         if let Some(queue) = &mut self.queue {
             queue.has_rejected_command = true;
         }
     }
 
-    /// Queues a command.
     pub(super) fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, CommandError> {
         let Some(queue) = &mut self.queue else { return Ok(Reply::Error("ERR no transaction in progress".into())) };
         let added = queue.enqueue(server, request);
@@ -123,13 +121,13 @@ impl TransactionState {
         added
     }
 
-    /// `DISCARD`.
+    /// Handles `DISCARD`.
     pub(super) fn discard(&mut self) -> Reply {
         self.watched.clear();
         self.queue.take().map_or_else(|| Reply::Error("ERR DISCARD without MULTI".into()), |_| Reply::ok())
     }
 
-    /// `EXEC`. An error is the reply if nothing is carried out.
+    /// Ends the transaction for `EXEC`. Returns the error reply if there is no transaction or it must be discarded.
     pub(super) fn prepare_exec(&mut self) -> Result<PreparedTransaction, Reply> {
         let queue = self.queue.take().ok_or_else(|| Reply::Error("ERR EXEC without MULTI".into()))?;
         let watched = std::mem::take(&mut self.watched);
@@ -146,7 +144,7 @@ impl TransactionState {
         Ok(prepared)
     }
 
-    /// The keys of a `WATCH` that are not watched yet.
+    /// Returns the keys of a `WATCH` command that are not already watched.
     pub(super) fn unwatched_keys(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
         if self.queue.is_some() {
             return Err(Reply::Error("ERR WATCH inside MULTI is not allowed".into()));
@@ -154,7 +152,7 @@ impl TransactionState {
         let mut new: Vec<Bytes> = Vec::new();
         for key in keys {
             if !new.contains(key) && !self.watched.iter().any(|watched| watched.key == key) {
-                // A copy, because the key shares the buffer that it was read into.
+                // Copy the key, so that it does not keep the read buffer alive.
                 new.push(Bytes::copy_from_slice(key));
             }
         }
@@ -165,7 +163,8 @@ impl TransactionState {
         Ok(new)
     }
 
-    /// Watches these keys. `occupants` None: the look failed, and the client may go on all the same.
+    /// Starts watching these keys. `holders` is `None` if the read failed. The keys are still recorded, because the
+    /// client may ignore the error.
     pub(super) fn watch(&mut self, keys: Vec<Bytes>, holders: Option<&[HolderSummary]>) {
         for (index, key) in keys.into_iter().enumerate() {
             let holder = holders.and_then(|holders| holders.get(index)).map(WatchedHolder::from);
@@ -173,12 +172,12 @@ impl TransactionState {
         }
     }
 
-    /// `UNWATCH`.
+    /// Handles `UNWATCH`.
     pub(super) fn unwatch(&mut self) {
         self.watched.clear();
     }
 
-    /// Notes that the client has read what this command tells.
+    /// Marks the watched keys whose values this command returns as read.
     pub(super) fn record_read(&mut self, command: &Command) {
         if let Command::Keys(command) = command
             && command.returns_values()
@@ -200,7 +199,7 @@ impl CommandQueue {
         self.command_count += 1;
         self.bytes += request.words.iter().map(Bytes::len).sum::<usize>();
         if self.command_count > TRANSACTION_COMMANDS_MAX || self.bytes > TRANSACTION_BYTES_MAX {
-            // The queued commands will not be carried out.
+            // The queued commands will never run, so free them.
             self.transaction = Transaction::default();
             return Err(CommandError::rejected(
                 "transaction_length",

@@ -1,4 +1,4 @@
-//! Serves the ports that only Dapr's clients use.
+//! Serves the listeners that are dedicated to the Dapr API.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::metrics::Api;
 
 type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
 
-/// Serves the listeners until `stop`, or until one of them fails.
+/// Serves the listeners until `stop` is canceled or one of them fails.
 pub(super) fn serve(
     listeners: DaprListeners,
     locks: &Arc<DaprLocks>,

@@ -1,4 +1,4 @@
-//! Ports that serve only Dapr's API.
+//! Binds the listeners that are dedicated to the Dapr API.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use crate::options::DaprListener;
 
-/// The listeners of the options, bound. The default is none.
+/// The bound Dapr listeners. Empty by default.
 #[derive(Debug, Default)]
 pub struct DaprListeners(pub(super) Vec<BoundListener>);
 
@@ -20,31 +20,31 @@ pub(super) struct BoundListener {
     pub(super) app_id: Option<Arc<str>>,
 }
 
-/// A port that cannot be bound.
+/// A failure to bind a port.
 #[derive(Debug, thiserror::Error)]
 #[error("{field}: cannot listen on {address}: {source}")]
 pub struct ListenError {
-    /// The option that names the port.
+    /// The name of the option that configures the port.
     pub field: String,
     /// The value of the option.
     pub address: String,
-    /// What went wrong.
+    /// The underlying I/O error.
     pub source: io::Error,
 }
 
-/// The addresses of one listener.
+/// The local addresses of one Dapr listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DaprAddresses {
-    /// Of gRPC.
+    /// The gRPC address.
     pub grpc: Option<SocketAddr>,
-    /// Of HTTP.
+    /// The HTTP address.
     pub http: Option<SocketAddr>,
-    /// The application that connects there.
+    /// The id of the application that connects to this listener.
     pub app_id: Option<String>,
 }
 
 impl DaprListeners {
-    /// Binds the ports.
+    /// Binds the ports of all configured listeners.
     pub async fn bind(listeners: &[DaprListener]) -> Result<Self, ListenError> {
         let mut bound = Vec::with_capacity(listeners.len());
         for (i, listener) in listeners.iter().enumerate() {
@@ -57,7 +57,7 @@ impl DaprListeners {
         Ok(Self(bound))
     }
 
-    /// The addresses, in the order of the options.
+    /// Returns the local addresses, in configuration order.
     pub fn addresses(&self) -> io::Result<Vec<DaprAddresses>> {
         let address = |listener: &Option<TcpListener>| listener.as_ref().map(TcpListener::local_addr).transpose();
         let addresses = |bound: &BoundListener| {

@@ -1,4 +1,4 @@
-//! The server of gRPC ports, with bounds where tonic has none by default.
+//! The gRPC server, with limits that tonic does not set by default.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +19,19 @@ use crate::accept::{call_limits, gate};
 use crate::calls::{CallHandler, NodeHealth};
 use crate::grpc;
 
-/// Unread request bytes on their way to one call.
+/// HTTP/2 flow-control window of one call.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// Unread request bytes on their way to all calls of a connection. It is much more than for one call: a stream whose
-/// client does not read its answers must not hold up the renewals of others.
+/// HTTP/2 flow-control window of a connection. It is much larger than that of one call, so that a stream whose client
+/// does not read its responses cannot block renewals on other streams.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
-/// Calls that their clients gave up before the server began them. All calls of a connection may time out in one moment,
-/// and the connection must not end for that, because its waits would end with it.
+/// Maximum number of calls that the client has reset before the server accepted them. All calls on a connection may
+/// time out at the same time. That must not close the connection, because its waits would end too.
 const PENDING_RESETS_MAX: usize = call_limits::CALLS_MAX as usize;
 const LOCAL_RESETS_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// tonic ends a call so much after its own deadline has passed.
+/// tonic's timeout fires this long after the call's own maximum deadline.
 const CALL_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
 /// The services that have a health status. "" is the node as a whole.
@@ -44,7 +44,7 @@ const HEALTH_SERVICES: [&str; 6] = [
     "dapr.proto.runtime.v1.Dapr",
 ];
 
-/// The services of the client port. The caller adds that of Dapr.
+/// Returns the services of the client port, except for the Dapr service, which the caller adds.
 pub(super) fn client_port_routes(
     calls: Arc<CallHandler>,
     health: &HealthReporter,
@@ -57,7 +57,6 @@ pub(super) fn client_port_routes(
         .add_service(reflection().build_v1alpha()?))
 }
 
-/// The server of these services.
 pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
     Server::builder()
         .timeout(calls.options().call_max + CALL_TIMEOUT_MARGIN)
@@ -76,16 +75,16 @@ pub(super) fn health_service(health: &HealthReporter) -> HealthServer<HealthHand
     HealthServer::new(HealthHandler::new(health))
 }
 
-/// Reflection of the services that every gRPC port has.
+/// Returns a reflection builder with the services that are common to all gRPC ports.
 pub(super) fn reflection() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(DAPR_FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        // The types in the details of errors.
+        // The message types used in error details.
         .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
 }
 
-/// Tells the health service how the node is, until the node stops.
+/// Forwards the node's readiness to the gRPC health service until the node stops.
 pub(super) async fn report_health(reporter: HealthReporter, mut health: NodeHealth) {
     loop {
         let status = match health.readiness() {

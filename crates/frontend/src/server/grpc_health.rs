@@ -1,5 +1,5 @@
-//! The health service, with `Watch` as its protocol asks for it: a client that watches an unknown service is told so,
-//! and may go on watching. tonic's service would end the call.
+//! The gRPC health service, with a `Watch` that follows the specification: watching an unknown service reports
+//! `SERVICE_UNKNOWN` and keeps the stream open. tonic's implementation would end the call.
 
 use std::future::ready;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
 use tonic_health::server::{HealthReporter, HealthService};
 
-/// tonic's health service, with another `Watch`.
+/// Wraps tonic's health service and overrides `Watch`.
 pub(super) struct HealthHandler(HealthService);
 
 impl HealthHandler {
@@ -31,7 +31,8 @@ impl health_server::Health for HealthHandler {
         match health_server::Health::watch(&self.0, request).await {
             Ok(updates) => Ok(updates.map(|updates| updates.boxed())),
             Err(status) if status.code() == Code::NotFound => {
-                // No service is added later, so nothing more is sent. The stream ends with that of the whole node.
+                // Services are never added later, so nothing more is sent. The stream ends when the node's overall
+                // health stream does.
                 let node_health = Request::new(HealthCheckRequest::default());
                 let node_health = health_server::Health::watch(&self.0, node_health).await?.into_inner();
                 let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };

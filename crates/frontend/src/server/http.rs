@@ -1,4 +1,4 @@
-//! Serves an HTTP listener, with the bounds that `axum::serve` cannot set.
+//! Serves an HTTP listener, with limits that `axum::serve` cannot set.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::accept::gate;
 use crate::calls::CallHandler;
 use crate::http::v1::connect::{self, ShutdownHandle};
 
-/// The read buffer of a connection. Longer headers get the status 431.
+/// Requests whose headers do not fit in this buffer are rejected with status 431.
 const READ_BUFFER_BYTES_MAX: usize = 32 * 1024;
 
-/// Serves until `stop`, and then until all requests in progress are answered.
+/// Serves until `stop` is canceled, and then waits for in-flight requests to complete.
 pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, calls: Arc<CallHandler>, stop: CancellationToken) {
     let routes = gate::with_gate(routes, &calls).with_state(());
     let open_connections = watch::Sender::new(());
@@ -42,7 +42,7 @@ pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, calls: Arc<Cal
 }
 
 async fn serve_connection(connection: Connection, peer: Peer, routes: Router, shutdown: ShutdownHandle) {
-    // Polled at every wake-up, and a token of its own shares no mutex with other connections.
+    // The token is polled on every wakeup. A child token avoids sharing a mutex with other connections.
     let stop = shutdown.stop.child_token();
     let (tracker, routes) = (connection.request_tracker(), TowerToHyperService::new(routes));
     let service_tracker = Arc::clone(&tracker);
@@ -68,7 +68,7 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, sh
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
     let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(connection), service));
-    // An error means that the connection broke, which is up to its client.
+    // An error only means that the client's connection broke, so it is ignored.
     if stop.run_until_cancelled(serving.as_mut()).await.is_none() {
         tracker.set_stopping();
         serving.as_mut().graceful_shutdown();

@@ -34,10 +34,10 @@ use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
 use crate::redis;
 use crate::watch::EventHub;
 
-/// What serves the clients of one node.
+/// The client-facing server of one node.
 ///
-/// The node needs the frontend's observer to start. So make the frontend, start the node with [`Frontend::observer`],
-/// then call [`Frontend::run`] with the node.
+/// The node needs the frontend's observer in order to start. Create the frontend, start the node with
+/// [`Frontend::observer`], and then pass the node to [`Frontend::run`].
 #[derive(Debug)]
 pub struct Frontend {
     options: Arc<FrontendOptions>,
@@ -49,37 +49,37 @@ pub struct Frontend {
 /// The bound ports that a frontend serves.
 #[derive(Debug)]
 pub struct Listeners {
-    /// gRPC.
+    /// The gRPC listener.
     pub grpc: Listener,
-    /// HTTP.
+    /// The HTTP listener.
     pub http: Listener,
-    /// Ports for clients of Dapr alone.
+    /// The listeners that are dedicated to the Dapr API.
     pub dapr: DaprListeners,
-    /// The Redis protocol. None: it is not served.
+    /// The Redis listener, or `None` if the Redis API is disabled.
     pub redis: Option<TcpListener>,
 }
 
-/// Why a frontend does not start, or ended by itself.
+/// An error that prevents a frontend from starting, or stops it unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum FrontendError {
     /// An invalid option.
     #[error(transparent)]
     Options(#[from] FrontendOptionsError),
-    /// An invalid option of Dapr's API.
+    /// An invalid Dapr option.
     #[error(transparent)]
     Dapr(#[from] DaprOptionsError),
-    /// The built-in descriptors do not decode. This is a defect of the build.
+    /// The embedded protobuf descriptors cannot be decoded. This indicates a broken build.
     #[error("server reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The gRPC server ended.
+    /// The gRPC server failed.
     #[error("the gRPC server stopped: {0}")]
     Grpc(#[from] tonic::transport::Error),
-    /// The HTTP server ended.
+    /// The HTTP server failed.
     #[error("the HTTP server stopped: {0}")]
     Http(#[from] std::io::Error),
 }
 
-/// Tells waits and watches what the node applies, and guards the port for peers.
+/// Forwards applied events to waits and watches, and enforces TLS on the peer port.
 #[derive(Debug)]
 struct FrontendObserver {
     waits: Arc<WaitRegistry>,
@@ -89,7 +89,8 @@ struct FrontendObserver {
 }
 
 impl FrontendObserver {
-    /// Whoever reaches an open port for peers can write into the log, where no token stops him.
+    /// Rejects plaintext peers while tokens are required. Anyone who can reach a plaintext peer port can write to the
+    /// log without a token.
     fn enforce_peer_tls(&self, state: &StateMachine) {
         let required = state.is_token_required();
         if self.security.as_ref().is_some_and(|security| security.shut_out_plain_peers(required)) {
@@ -133,12 +134,12 @@ impl ApplyObserver for FrontendObserver {
 }
 
 impl Frontend {
-    /// Checks the options.
+    /// Validates the options and creates a frontend.
     pub fn new(options: FrontendOptions) -> Result<Self, FrontendError> {
         options.validate()?;
         options.dapr.validate()?;
         if !simulation::is_running() {
-            // The recorder compares the processor's clock with the real one, and a simulation has no real clock.
+            // The recorder calibrates the CPU clock against the real clock, which a simulation does not have.
             metrics::install();
         }
         let (waits, hold_subscribers) = (WaitRegistry::new(options.waits_max), HoldSubscribers::new(options.waits_max));
@@ -146,7 +147,7 @@ impl Frontend {
         Ok(Self { options: Arc::new(options), waits, hold_subscribers, hub })
     }
 
-    /// Start the node with this. What the node applies ends the waits of this frontend, and its watches tell of it.
+    /// Returns the observer to start the node with. It forwards applied events to this frontend's waits and watches.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn ApplyObserver> {
         let (waits, hold_subscribers) = (Arc::clone(&self.waits), Arc::clone(&self.hold_subscribers));
@@ -154,8 +155,8 @@ impl Frontend {
         Arc::new(FrontendObserver { waits, hold_subscribers, hub, security })
     }
 
-    /// Serves clients until `shutdown`. Then it ends waits with UNAVAILABLE, and ends streams. After `shutdown_max`, it
-    /// cuts the connections that are still open. The node goes on running.
+    /// Serves clients until `shutdown` is canceled, then fails waits with UNAVAILABLE and ends streams. Connections
+    /// that are still open after `shutdown_max` are aborted. The node itself keeps running.
     pub async fn run(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
         self.run_boxed(listeners, node, shutdown).await
     }
@@ -175,10 +176,10 @@ impl Frontend {
         // The guards also stop everything when one of the servers fails.
         let stop = shutdown.child_token();
         let _stop_guard = stop.clone().drop_guard();
-        // Stops the background tasks. They go on after `stop`, because the last calls still need them.
+        // Stops the background tasks. They outlive `stop`, because in-flight calls still need them.
         let background = CancellationToken::new();
         let _background_guard = background.clone().drop_guard();
-        // Breaks all connections.
+        // Aborts all connections.
         let abort = CancellationToken::new();
         let _abort_guard = abort.clone().drop_guard();
 
@@ -263,9 +264,9 @@ impl Frontend {
     }
 }
 
-/// Calls `note` with false each time that no leader was known for `leaderless_max`, and with true once there is one.
-/// Until then, waits and watches last through an election. After that other nodes may go on without this one, so its
-/// clients should ask them.
+/// Calls `on_contact_change` with false after every `leaderless_max` without a leader, and with true once there is a
+/// leader again. The delay lets waits and watches survive an election. After it, the other nodes may be making progress
+/// without this one, so its clients should fail over.
 async fn monitor_leader(
     mut leader: watch::Receiver<Option<u64>>,
     on_contact_change: impl Fn(bool),

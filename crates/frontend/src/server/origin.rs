@@ -1,7 +1,7 @@
-//! Refuses what pages of other sites send.
+//! Rejects cross-origin requests from browsers.
 //!
-//! A browser lets any page that somebody opens send a plain POST to any address that the machine reaches, and adds the
-//! page's `Origin`. Other programs send none, and are not asked for anything.
+//! Any web page can make a browser send a simple POST to any address that the machine can reach, and the browser adds
+//! the page's `Origin` header. Other clients do not send that header, and are not checked.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 
 use crate::http::v1::forbidden_response;
 
-/// Serves a page only if it comes from this port itself, or if its origin is one of `allowed`.
+/// Adds middleware that rejects requests whose origin is neither this port itself nor in `allowed`.
 pub(super) fn with_origin_check(router: Router, allowed: &[String]) -> Router {
     router.layer(from_fn_with_state(Arc::<[String]>::from(allowed), check_origin))
 }
@@ -39,8 +39,8 @@ async fn check_origin(State(allowed): State<Arc<[String]>>, request: Request, ne
     }
 }
 
-/// Serves a page of another site. Before it sends JSON, its browser asks whether it may, and it can read an answer only
-/// if that names its origin.
+/// Serves an allowed cross-origin request. Browsers send a preflight request before they send JSON, and expose a
+/// response only if it names the page's origin.
 async fn serve_with_cors(origin: HeaderValue, request: Request, next: Next) -> Response {
     let is_preflight =
         request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
@@ -63,8 +63,8 @@ fn is_allowed_origin(origin: &str, allowed: &[String]) -> bool {
     allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin))
 }
 
-/// Returns whether the page comes from the address that the request goes to. Only an IP address or localhost counts: a
-/// site can make its own name lead to this node.
+/// Returns whether `origin` matches the request's host. Only IP addresses and localhost qualify, because a site can
+/// point its own name at this node (DNS rebinding).
 fn is_same_origin(origin: &str, host: &str) -> bool {
     let Some((_, origin_host)) = origin.split_once("://") else { return false };
     let Ok(authority) = origin_host.parse::<Authority>() else { return false };

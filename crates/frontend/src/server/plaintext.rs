@@ -1,7 +1,7 @@
-//! Refuses requests without TLS where only TLS is taken.
+//! Rejects plaintext HTTP requests when TLS is required.
 //!
-//! The port itself cannot refuse such connections: probes and scrapers have no certificates, and ask for nothing
-//! secret.
+//! The listener itself cannot reject plaintext connections, because health probes and metrics scrapers have no
+//! certificates. They request nothing secret.
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
@@ -12,7 +12,7 @@ use leasehold_platform::net::{Plaintext, Security};
 use crate::accept::connections::Peer;
 use crate::http::v1::forbidden_response;
 
-/// Serves these routes over TLS only, if the node takes nothing else.
+/// Restricts these routes to TLS connections if the node denies plaintext.
 pub(super) fn with_tls_check(security: Option<&Security>, router: Router) -> Router {
     let requires_tls = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
     if requires_tls { router.layer(from_fn(require_tls)) } else { router }

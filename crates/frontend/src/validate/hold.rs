@@ -1,4 +1,4 @@
-//! Checks holds, and makes their request ids.
+//! Validates holds, and derives their request ids.
 
 use std::net::SocketAddr;
 
@@ -13,11 +13,11 @@ use crate::error::CallError;
 
 const ID_DIGITS: usize = 32;
 
-/// The request id of a hold. Who sees it cannot tell the id, which is a secret of the client.
+/// Derives the request id of a hold by hashing its id, so that the request id does not reveal the client's secret.
 pub(crate) fn hold_id(id: &str) -> Result<RequestId, CallError> {
     let mut digits = [0; ID_DIGITS];
     let mut count = 0;
-    // As people and libraries write them: `{6F9619FF-8B86-D011-B42D-00CF4FC964FF}`.
+    // Accept common UUID notations, such as `{6F9619FF-8B86-D011-B42D-00CF4FC964FF}`.
     for byte in id.trim().bytes().filter(|byte| !b"-{}".contains(byte)) {
         if !byte.is_ascii_hexdigit() || count == ID_DIGITS {
             count = usize::MAX;
@@ -27,7 +27,7 @@ pub(crate) fn hold_id(id: &str) -> Result<RequestId, CallError> {
         count += 1;
     }
     if count != ID_DIGITS {
-        // The id is a secret, so the error does not repeat it.
+        // The id is a secret, so the error does not include it.
         return Err(CallError::invalid("id", "must be 128 random bits: 32 hexadecimal digits, or a UUID"));
     }
     let hash = Sha256::new().chain_update(b"leasehold hold ").chain_update(digits).finalize();
@@ -35,7 +35,7 @@ pub(crate) fn hold_id(id: &str) -> Result<RequestId, CallError> {
     Ok(RequestId { client: id_ranges::hold_client_id(u64_at(0) as u16), counter: u64_at(8).max(1) })
 }
 
-/// Checks a hold. `address` is that of its client.
+/// Validates a hold. The client's `address` is the default owner.
 pub(crate) fn hold(
     message: v1::HoldRequest,
     namespace: &str,

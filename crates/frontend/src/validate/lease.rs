@@ -1,4 +1,4 @@
-//! Checks what leases and sessions need.
+//! Validates lease and session requests.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{FencingToken, Limits, OpenSession, RENEWALS_MAX, RenewLease};
@@ -6,7 +6,6 @@ use leasehold_state_machine::{FencingToken, Limits, OpenSession, RENEWALS_MAX, R
 use super::{lease_id, rules, session_id, ttl_or_default};
 use crate::error::CallError;
 
-/// A session to open.
 pub(crate) fn open_session(
     message: v1::OpenSessionRequest,
     namespace: String,
@@ -19,9 +18,9 @@ pub(crate) fn open_session(
     Ok(open)
 }
 
-/// The leases of a renewal, in their order.
+/// Validates the leases of a renewal request, preserving their order.
 pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, CallError> {
-    // Before any work is done for each item.
+    // Check the count before doing any per-item work.
     rules::count("leases", leases.len(), RENEWALS_MAX)?;
     let to_renewal = |(i, renewal): (usize, &v1::RenewLease)| {
         Ok(RenewLease {

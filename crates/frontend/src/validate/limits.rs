@@ -1,11 +1,12 @@
-//! Checks changes of limits.
+//! Validates changes to limits.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{ClusterUsage, Limit, LimitChange, LimitRange, Limits};
 
 use crate::error::CallError;
 
-/// The changes of a request. `namespace` tells whether they are for one. `fixed` are limits that nobody can change.
+/// Validates the changes of a request. `namespace` is `None` for cluster-wide changes. `fixed` lists the limits that
+/// cannot be changed.
 pub(crate) fn limit_changes(
     changes: &[v1::LimitChange],
     namespace: Option<&str>,
@@ -20,7 +21,7 @@ pub(crate) fn limit_changes(
         if validated.iter().any(|earlier| earlier.limit == limit) {
             return Err(CallError::invalid(limit.name(), "appears twice in this request"));
         }
-        // Builds may differ in the limits of a new cluster. So the log has the value.
+        // Defaults may differ between builds, so the log entry must contain the resolved value.
         let default = || namespace.is_none().then(|| limit.get(&Limits::default()));
         let value = change.value.or_else(default);
         value.map_or(Ok(()), |value| check_range(limit, value))?;
@@ -65,7 +66,7 @@ mod tests {
         v1::LimitChange { name: name.into(), value }
     }
 
-    /// The text of a refusal must have all of `words`.
+    /// Asserts that `changes` are rejected with a message that contains all `fragments`.
     fn assert_rejected(changes: &[v1::LimitChange], fragments: &[&str]) {
         let text = limit_changes(changes, None, &FIXED_LIMITS).unwrap_err().to_string();
         assert!(fragments.iter().all(|word| text.contains(word)), "{fragments:?} in {text}");

@@ -1,6 +1,6 @@
-//! Turns requests into commands. An error names the field as the .proto file does.
+//! Converts requests into commands. Errors use the field names of the .proto file.
 //!
-//! Only what concerns the form of a message is checked here. The rules for commands are in [`rules`].
+//! Only the form of a message is checked here. The rules for commands are in [`rules`].
 
 mod acquire;
 mod hold;
@@ -26,19 +26,18 @@ pub(crate) use self::rules::{force_release_reason as reason, value};
 use crate::error::CallError;
 use crate::watch::{WatchFilter, WatchTarget};
 
-/// The namespace of requests that name none.
 const DEFAULT_NAMESPACE: &str = "default";
-/// Locks or sessions in a page, if the request does not say.
+/// Number of items per page if the request does not specify one.
 pub(crate) const PAGE_SIZE_DEFAULT: usize = 100;
-/// The most locks or sessions in a page.
+/// Maximum number of items per page.
 pub(crate) const PAGE_SIZE_MAX: usize = 1_000;
 
-/// The time to live of a request. 0 means the default.
+/// Returns the default TTL if `ttl_ms` is 0.
 fn ttl_or_default(ttl_ms: u64) -> u64 {
     if ttl_ms == 0 { TTL_MS_DEFAULT } else { ttl_ms }
 }
 
-/// The namespace of a request. Empty means the default one.
+/// Validates a namespace. An empty string selects the default namespace.
 pub(crate) fn namespace(value: String) -> Result<String, CallError> {
     if value.is_empty() {
         return Ok(DEFAULT_NAMESPACE.to_owned());
@@ -47,33 +46,32 @@ pub(crate) fn namespace(value: String) -> Result<String, CallError> {
     Ok(value)
 }
 
-/// The namespace of a request about limits. None: it is about all of them.
+/// Validates the namespace of a request about limits. Returns `None`, meaning all namespaces, for an empty string.
 pub(crate) fn namespace_or_all(value: String) -> Result<Option<String>, CallError> {
     if value.is_empty() { Ok(None) } else { namespace(value).map(Some) }
 }
 
-/// The name of a lock that may be held already. The limit in force counts only for an acquire: it may have been lowered
-/// since the lock was taken.
+/// Validates the name of a lock that may already be held. The current length limit applies only to acquires, because it
+/// may have been lowered since the lock was acquired.
 pub(crate) fn lock_name(field: impl Display, value: &str) -> Result<(), CallError> {
     Ok(rules::text(field, value, highest_limit_value(Limit::NameBytesMax) as usize)?)
 }
 
-/// The most bytes that a text can ever have had.
+/// Returns the highest value that `limit` can be set to, and thus the longest that any stored string can be.
 pub(crate) fn highest_limit_value(limit: Limit) -> u32 {
     u32::try_from(limit.range().highest).unwrap_or(u32::MAX)
 }
 
-/// The prefix of a list or a watch. Empty means all locks.
+/// Validates the prefix of a list or watch request. An empty prefix matches all locks.
 pub(crate) fn prefix(value: &str) -> Result<(), CallError> {
     if value.is_empty() { Ok(()) } else { lock_name("prefix", value) }
 }
 
-/// The size of a page.
 pub(crate) fn page_size(value: u32) -> Result<usize, CallError> {
     list_length("page_size", value)
 }
 
-/// The number of items that a client requests in `field`.
+/// Validates the number of items requested in `field`. 0 selects the default.
 pub(crate) fn list_length(field: &str, value: u32) -> Result<usize, CallError> {
     match value as usize {
         0 => Ok(PAGE_SIZE_DEFAULT),
@@ -82,12 +80,10 @@ pub(crate) fn list_length(field: &str, value: u32) -> Result<usize, CallError> {
     }
 }
 
-/// A lease id.
 pub(crate) fn lease_id(field: &str, value: &str) -> Result<LeaseId, CallError> {
     value.parse::<LeaseId>().map_err(|error| CallError::invalid(field, error.to_string()))
 }
 
-/// The id of a session.
 pub(crate) fn session_id(field: &str, value: &str) -> Result<LeaseId, CallError> {
     match value.parse::<LeaseId>() {
         Ok(id) if id.is_session() => Ok(id),
@@ -102,7 +98,7 @@ pub(crate) fn session_id(field: &str, value: &str) -> Result<LeaseId, CallError>
     }
 }
 
-/// A fencing token.
+/// Validates a fencing token.
 pub(crate) fn token(field: &str, value: u64) -> Result<FencingToken, CallError> {
     if value == 0 {
         return Err(CallError::invalid(field, "must not be 0: token 0 is never issued"));
@@ -110,19 +106,19 @@ pub(crate) fn token(field: &str, value: u64) -> Result<FencingToken, CallError> 
     Ok(FencingToken(value))
 }
 
-/// The request id of a caller.
+/// Validates a client-supplied request id, and remaps it if it is in a reserved range.
 pub(crate) fn request_id(value: v1::RequestId) -> Result<RequestId, CallError> {
     let id = RequestId { client: id_ranges::remap_if_reserved(value.client), counter: value.counter };
     rules::request_id(id)?;
     Ok(id)
 }
 
-/// The number of an attempt, from 1. 0 means the first.
+/// Normalizes an attempt number. Attempts start at 1, and 0 is treated as the first.
 pub(crate) fn attempt(value: u32) -> Attempt {
     value.max(1)
 }
 
-/// The locks of a release: one in `name` and `token`, or several in `locks`.
+/// Validates the locks of a release request: either one in `name` and `token`, or a list in `locks`.
 pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, CallError> {
     if message.locks.is_empty() {
         lock_name("name", &message.name)?;
@@ -133,7 +129,7 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
             return Err(CallError::invalid(field, "cannot be combined with `locks`"));
         }
     }
-    // Before any work is done for each item.
+    // Check the count before doing any per-item work.
     rules::count("locks", message.locks.len(), RELEASES_MAX)?;
     let to_held_lock = |(i, lock): (usize, &v1::HeldLock)| {
         lock_name(format_args!("locks[{i}].name"), &lock.name)?;
@@ -144,7 +140,7 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
     Ok(locks)
 }
 
-/// What a watch is about, and the revision after which it begins.
+/// Validates a watch request. Returns its filter and the revision to start after.
 pub(crate) fn watch(message: v1::WatchRequest) -> Result<(WatchFilter, Option<Revision>), CallError> {
     use v1::watch_request::Target as RequestTarget;
     let namespace = namespace(message.namespace)?;

@@ -1,4 +1,4 @@
-//! Bad input, field by field.
+//! Tests of request validation, field by field.
 
 use leasehold_state_machine::{Acquire, LeaseRequest, Limits, Mode, Wait};
 
@@ -19,7 +19,7 @@ fn validate_acquire(message: v1::AcquireRequest) -> Result<Acquire, CallError> {
     acquire(message, "default".into(), REQUEST, lowest_unanswered, &Limits::default())
 }
 
-/// Applies `change` to a good request and returns the field that is refused.
+/// Applies `change` to a valid request, and returns the name of the rejected field.
 fn rejected_field(change: impl FnOnce(&mut v1::AcquireRequest)) -> String {
     let mut message = valid_request();
     change(&mut message);

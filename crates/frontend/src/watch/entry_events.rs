@@ -1,8 +1,8 @@
-//! The events of one entry in the ring.
+//! Storage for the events of one log entry in the ring.
 //!
-//! While there are no watches, they are packed into one piece of memory, which is nearly always thrown away unread.
-//! Unpacked, they consist of many small pieces, which lie all over the memory by the time they are freed. Fetching each
-//! of them took a fifth of the time of apply.
+//! While there are no watches, the events are packed into a single allocation, which is almost always discarded unread.
+//! Unpacked events consist of many small allocations that are scattered in memory by the time they are freed. Fetching
+//! them accounted for a fifth of the time spent in apply.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use leasehold_state_machine::{Event, EventKind, LogTime, Revision, codec};
 use serde::{Serialize, Serializer};
 
-/// Events that take more are not packed, because an encoding has a bounded length.
+/// Larger sets of events are not packed, because the codec limits the length of an encoding.
 const PACKED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone)]
@@ -19,7 +19,8 @@ pub(super) enum EntryEvents {
     Packed { events: Bytes, count: usize, index: u64, at: LogTime },
 }
 
-/// What is packed of the events: their namespaces and kinds. The rest is the same for all, or follows from their order.
+/// The packed fields of the events: their namespaces and kinds. The other fields are the same for all events, or follow
+/// from their order.
 struct PackedContents<'a>(&'a [Event]);
 
 impl Serialize for PackedContents<'_> {
@@ -37,7 +38,7 @@ impl EntryEvents {
         if has_watches || bytes > PACKED_BYTES_MAX {
             return Self::Shared { events: events.into(), bytes };
         }
-        // Encoded, they take about a third: numbers are short, and there are no pointers.
+        // The encoding is about a third of the size, because integers are compact and there are no pointers.
         let packed = codec::encode_with_capacity(&PackedContents(&events), bytes / 3);
         Self::Packed { count: events.len(), events: packed.into(), index, at }
     }
@@ -49,7 +50,7 @@ impl EntryEvents {
         }
     }
 
-    /// What the events take in memory, about.
+    /// Returns the approximate memory usage.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Shared { bytes, .. } => *bytes,
@@ -57,7 +58,6 @@ impl EntryEvents {
         }
     }
 
-    /// The events, unpacked.
     pub(super) fn unpack(&self) -> Arc<[Event]> {
         match self {
             Self::Shared { events, .. } => Arc::clone(events),
@@ -76,9 +76,9 @@ impl EntryEvents {
     }
 }
 
-/// What an event takes in memory, about.
+/// Returns the approximate memory usage of an event.
 fn estimated_bytes(event: &Event) -> usize {
-    /// What a string or vector takes besides its content.
+    /// Memory used by a string or vector in addition to its contents.
     const ALLOCATION_OVERHEAD_BYTES: usize = 32;
     let names =
         |names: &mut dyn Iterator<Item = usize>| names.map(|length| ALLOCATION_OVERHEAD_BYTES + length).sum::<usize>();

@@ -1,24 +1,24 @@
-//! What a watch is about.
+//! Filters that select the events of a watch.
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{Event, LeaseId};
 
 use crate::convert;
 
-/// Which events a watch tells.
+/// Selects the events that a watch receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WatchFilter {
-    /// Ignored for a session, which has a namespace of its own.
+    /// Ignored for a session target, because the session determines the namespace.
     pub(crate) namespace: String,
     pub(crate) target: WatchTarget,
 }
 
-/// See [`WatchFilter`].
+/// The locks or the session that a [`WatchFilter`] selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WatchTarget {
-    /// One lock.
+    /// A single lock.
     Lock(String),
-    /// All locks whose names begin so.
+    /// All locks whose names start with this prefix.
     Prefix(String),
     /// The grants and waits of a session, and its end.
     Session(LeaseId),
@@ -27,7 +27,7 @@ pub(crate) enum WatchTarget {
 }
 
 impl WatchFilter {
-    /// Appends what this watch tells of an event.
+    /// Appends the watch events for those parts of `event` that match this filter.
     pub(crate) fn push_matching(&self, event: &Event, out: &mut Vec<v1::WatchEvent>) {
         match &self.target {
             WatchTarget::Session(session) => {

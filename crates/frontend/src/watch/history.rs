@@ -12,7 +12,8 @@ use super::ring::last_revision_of;
 use crate::convert::{history_entry, loss_reason};
 
 impl EventHub {
-    /// The history of `lock`, which was read at the log entry `through`. The hub must have that entry.
+    /// Returns the history of `lock`, which was read at log index `through`. The hub must already have received that
+    /// entry.
     pub(crate) async fn history(&self, lock: &LockView, through: u64, limit: usize) -> v1::HistoryResponse {
         let _scan_guard = self.history_scan_lock.lock().await;
         let (after_index, mut since) = self.wall_times.lock().history_start();
@@ -21,7 +22,7 @@ impl EventHub {
         while cursor < last_revision_of(through) {
             let chunk = match self.events_after(cursor) {
                 Ok(chunk) => chunk,
-                // The ring has dropped events, so start again behind the gap.
+                // The ring has dropped events, so restart after the gap.
                 Err(gap) => {
                     (cursor, since, timeline) = (gap.oldest, None, Timeline::new(lock, limit));
                     continue;
@@ -51,13 +52,13 @@ fn is_event_for_lock(lock: &LockView, event: &Event) -> bool {
     *event.namespace == *lock.namespace && event.kind.any_name_matches(|name| name == lock.name)
 }
 
-/// Pairs the events of one lock into entries.
+/// Combines the events of one lock into history entries.
 struct Timeline<'a> {
     lock: &'a LockView,
     limit: usize,
     queued: BTreeMap<RequestId, (LogTime, Mode)>,
     granted: BTreeMap<FencingToken, (LogTime, v1::HistoryEntry)>,
-    /// Newest first. One more than `limit` shows that entries were left out.
+    /// Newest first. Holds one entry more than `limit`, to detect truncation.
     ended: VecDeque<v1::HistoryEntry>,
 }
 
@@ -103,7 +104,7 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// None: the grant is older than the events.
+    /// Removes the entry of a grant, and sets its duration. Returns `None` if the grant predates the retained events.
     fn take_grant(&mut self, token: FencingToken, now: LogTime) -> Option<v1::HistoryEntry> {
         let (since, entry) = self.granted.remove(&token)?;
         Some(v1::HistoryEntry { held_ms: Some(since.ms_until(now)), ..entry })
@@ -115,7 +116,8 @@ impl<'a> Timeline<'a> {
         self.ended.push_front(v1::HistoryEntry { ended_unix_ms: Some(unix_ms), reason, ..entry });
     }
 
-    /// The current holders come from the lock itself, because their grants can be older than the events.
+    /// Builds the response. The current holders are taken from the lock itself, because their grants may predate the
+    /// retained events.
     fn finish(mut self, since_unix_ms: u64, now_unix_ms: u64) -> v1::HistoryResponse {
         let truncated = self.lock.holder_count + self.ended.len() > self.limit;
         let current = self.lock.holders.iter().rev().map(|holder| {

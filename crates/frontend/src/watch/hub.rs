@@ -1,4 +1,4 @@
-//! Passes events from apply to the watches of a node.
+//! Distributes applied events to the watches of a node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -18,33 +18,33 @@ use super::wall_times::WallClockMap;
 use crate::error::CallError;
 use crate::options::FrontendOptions;
 
-/// Entries that are read from the ring while it is locked. Apply waits meanwhile.
+/// Maximum number of entries to read per acquisition of the ring's lock, which blocks apply.
 const ENTRIES_PER_READ: usize = 256;
 
-/// The events and the watchers of one node.
+/// The recent events and the registered watches of one node.
 #[derive(Debug)]
 pub(crate) struct EventHub {
     ring: Mutex<EventRing>,
     /// Wakes the task that notifies the watches.
     new_events: Notify,
     index: Mutex<WatchIndex>,
-    /// The number of watches. While there are none, apply does not wake the task.
+    /// While this is 0, apply does not wake the task.
     watch_count: AtomicUsize,
     watches_max: usize,
     /// Index of the entry up to which all watches were notified.
     notified_through: AtomicU64,
-    /// Ends the watches. Notified again and again while no leader is known.
+    /// Ends the watches. Notified repeatedly while there is no leader.
     no_leader: Notify,
     pub(super) loss_reason_cache: LossReasonCache,
     pub(super) wall_times: Mutex<WallClockMap>,
-    /// Held during a scan for the history of a lock, so that all such scans together use one core at most.
+    /// Held while scanning for a lock's history, so that all such scans together use at most one core.
     pub(super) history_scan_lock: tokio::sync::Mutex<()>,
-    /// See [`EventHub::access`].
+    /// See [`EventHub::access_version`].
     access_version: watch::Sender<u64>,
     stop: CancellationToken,
 }
 
-/// A registered watch. Dropping this ends the registration.
+/// Unregisters a watch when dropped.
 #[derive(Debug)]
 pub(crate) struct WatchRegistration {
     hub: Arc<EventHub>,
@@ -72,7 +72,7 @@ impl EventHub {
         })
     }
 
-    /// Notifies the watches that events concern, until the hub is closed.
+    /// Notifies watches of matching events until the hub is closed.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut cursor = last_revision_of(0);
         loop {
@@ -86,7 +86,8 @@ impl EventHub {
         }
     }
 
-    /// Notifies the watches of what follows `read`, and moves `read` on. True: more follows.
+    /// Notifies watches of the next chunk of events after `cursor`, and advances it. Returns whether more events
+    /// remain.
     fn notify_watches(&self, cursor: &mut Revision) -> bool {
         let more = match self.events_after(*cursor) {
             Ok(chunk) => {
@@ -102,12 +103,12 @@ impl EventHub {
                 true
             }
         };
-        // After the notifications: a watch that sees this value was notified.
+        // Store this after the notifications, so that a watch that sees the value has already been notified.
         self.notified_through.store(cursor.index, Ordering::Release);
         more
     }
 
-    /// Changes whenever the rights of callers do, before the events that follow are told.
+    /// Returns a receiver that is updated on every permission change, before any subsequent events are delivered.
     pub(crate) fn access_version(&self) -> watch::Receiver<u64> {
         self.access_version.subscribe()
     }
@@ -117,17 +118,16 @@ impl EventHub {
         self.access_version.send_if_modified(|current| std::mem::replace(current, version) != version);
     }
 
-    /// Ends all watches, and takes no more.
+    /// Ends all watches, and rejects new ones.
     pub(crate) fn close(&self) {
         self.stop.cancel();
     }
 
-    /// Ends the watches that wait for events, for want of a leader. Other nodes may have one.
+    /// Ends the watches that are waiting for events, because this node has no leader. Other nodes may have one.
     pub(crate) fn notify_leader_lost(&self) {
         self.no_leader.notify_waiters();
     }
 
-    /// Resolves when the watches end for want of a leader.
     pub(super) async fn wait_for_leader_loss(&self) {
         self.no_leader.notified().await;
     }
@@ -147,21 +147,21 @@ impl EventHub {
         }
         let signal = Arc::new(WatchSignal::default());
         let key = index.insert(&filter, Arc::clone(&signal));
-        // Stored before the watch reads the ring. So apply sees the watch when it adds an event that the watch did not
-        // find there.
+        // Store this before the watch reads the ring, so that apply sees the watch whenever it adds an event that the
+        // read missed.
         self.watch_count.store(index.len(), Ordering::SeqCst);
         // The task did not run while there were no watches.
         self.new_events.notify_one();
         Ok(WatchRegistration { hub: Arc::clone(self), filter, key, signal })
     }
 
-    /// A watch that was not notified has nothing to read up to here. It must ask for this first, and then whether it
-    /// was notified.
+    /// Returns the revision up to which a watch without a pending notification has nothing to read. The watch must call
+    /// this before it checks its signal.
     pub(super) fn notified_through(&self) -> Revision {
         last_revision_of(self.notified_through.load(Ordering::Acquire))
     }
 
-    /// The next events after a revision.
+    /// Returns the next chunk of events after `revision`.
     pub(super) fn events_after(&self, revision: Revision) -> Result<EventChunk, EventGap> {
         let chunk = self.ring.lock().events_after(revision, ENTRIES_PER_READ)?;
         Ok(chunk.unpack())
@@ -172,7 +172,7 @@ impl EventHub {
         self.index.lock().len()
     }
 
-    /// Whether the task was woken since this was called last.
+    /// Returns whether the task has been woken since the last call.
     #[cfg(test)]
     pub(crate) fn take_wakeup(&self) -> bool {
         use futures_util::FutureExt;
@@ -188,7 +188,7 @@ impl ApplyObserver for EventHub {
         let has_watches = self.watch_count.load(Ordering::SeqCst) > 0;
         let events = EntryEvents::new(events, has_watches);
         self.ring.lock().push(index, events);
-        // Asked again: a watch that began meanwhile may have read the ring before the push.
+        // Check again, because a watch that started in the meantime may have read the ring before the push.
         if has_watches || self.watch_count.load(Ordering::SeqCst) > 0 {
             self.new_events.notify_one();
         }

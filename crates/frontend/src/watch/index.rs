@@ -1,9 +1,9 @@
-//! Which watches an event concerns.
+//! An index from events to the watches that they match.
 //!
-//! The index is there so that the cost of an event does not grow with the number of watches of other locks: 4,000
-//! grants took as long beside 10,000 such watches as without them.
+//! It keeps the cost of an event independent of the number of watches on other locks: 4,000 grants took the same time
+//! with 10,000 such watches as with none.
 //!
-//! The watches of a lock are notified in the order of their keys, so that a simulation repeats.
+//! The watches of a lock are notified in key order, which keeps simulations deterministic.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use super::ring::previous_revision;
 /// Notifies one watch of events.
 #[derive(Debug, Default)]
 pub(crate) struct WatchSignal {
-    /// The first event for the watch follows this revision. Those before it do not concern the watch.
+    /// The first pending event for the watch comes after this revision. Earlier events can be skipped.
     pending_after: Mutex<Option<Revision>>,
     pub(crate) notified: Notify,
 }
 
 impl WatchSignal {
-    /// Says that an event for the watch may follow `revision`. An earlier revision that was not taken yet stands.
+    /// Signals that a matching event may follow `revision`. If an earlier revision is still pending, it is kept.
     pub(crate) fn notify(&self, revision: Revision) {
         {
             let mut pending = self.pending_after.lock();
@@ -33,7 +33,7 @@ impl WatchSignal {
         self.notified.notify_one();
     }
 
-    /// The revision to read after, if the watch was notified since the last call.
+    /// Returns the revision to read after, if the watch has been notified since the last call.
     pub(crate) fn take(&self) -> Option<Revision> {
         self.pending_after.lock().take()
     }
@@ -41,15 +41,14 @@ impl WatchSignal {
 
 type Signals = BTreeMap<u64, Arc<WatchSignal>>;
 
-/// The watches of one namespace.
 #[derive(Debug, Default)]
 struct NamespaceWatches {
     locks: HashMap<String, Signals>,
-    /// The watches of a prefix, or (None) of the whole namespace.
+    /// Watches on a prefix, or on the whole namespace if the prefix is `None`.
     prefix_watches: BTreeMap<u64, (Option<String>, Arc<WatchSignal>)>,
 }
 
-/// All watches of a node, by what they are about.
+/// All watches of a node, indexed by target.
 #[derive(Debug, Default)]
 pub(crate) struct WatchIndex {
     namespaces: HashMap<String, NamespaceWatches>,
@@ -59,12 +58,11 @@ pub(crate) struct WatchIndex {
 }
 
 impl WatchIndex {
-    /// The number of watches.
     pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    /// Adds a watch. Returns the key to remove it with.
+    /// Adds a watch, and returns the key for removing it.
     pub(crate) fn insert(&mut self, filter: &WatchFilter, signal: Arc<WatchSignal>) -> u64 {
         self.last_key += 1;
         self.count += 1;
@@ -84,7 +82,6 @@ impl WatchIndex {
         key
     }
 
-    /// Removes a watch.
     pub(crate) fn remove(&mut self, filter: &WatchFilter, key: u64) {
         let removed = match &filter.target {
             WatchTarget::Session(session) => remove_from(&mut self.sessions, session, key),
@@ -106,7 +103,7 @@ impl WatchIndex {
         self.count -= usize::from(removed);
     }
 
-    /// Notifies the watches that an event concerns.
+    /// Notifies the watches that match `event`.
     pub(crate) fn notify(&self, event: &Event) {
         let before = previous_revision(event.revision);
         let notify_all =
@@ -116,7 +113,7 @@ impl WatchIndex {
         }
         let Some(namespace) = self.namespaces.get(&*event.namespace) else { return };
         if !namespace.locks.is_empty() {
-            // It returns false for each name, so that all names are looked at.
+            // The closure always returns false, so that every name is visited.
             event.kind.any_name_matches(|name| {
                 notify_all(namespace.locks.get(name));
                 false
@@ -129,8 +126,8 @@ impl WatchIndex {
         }
     }
 
-    /// Notifies all watches. The events after `revision` have left the ring, so it is unknown which watches they
-    /// concern.
+    /// Notifies all watches. Used when the events after `revision` have been evicted from the ring, and the affected
+    /// watches can no longer be determined.
     pub(crate) fn notify_all(&self, revision: Revision) {
         let locks = self.namespaces.values().flat_map(|namespace| namespace.locks.values()).flat_map(Signals::values);
         let prefix_watches =

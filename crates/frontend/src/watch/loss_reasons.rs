@@ -1,4 +1,4 @@
-//! Why grants ended, by the recent events. The tables remember only the last end of each lock (M60).
+//! Looks up why grants ended in the recent events. The state records only the most recent loss of each lock (M60).
 
 use std::collections::BTreeMap;
 
@@ -7,29 +7,29 @@ use tokio::sync::Mutex;
 
 use super::EventHub;
 
-/// With more reasons, the cache is emptied and filled again from the ring.
+/// Above this size, the cache is cleared and refilled from the ring.
 const REASONS_MAX: usize = 262_144;
 
-/// The reasons that were read so far. It is empty until the first call asks. A leader that goes away leaves many calls
-/// with the same question.
+/// The loss reasons read from the ring so far, filled on demand. A leader failure makes many calls need them at the
+/// same time.
 #[derive(Debug, Default)]
 pub(super) struct LossReasonCache(Mutex<CachedReasons>);
 
 #[derive(Debug, Default)]
 struct CachedReasons {
-    /// The events after this revision were read …
+    /// Exclusive start of the range of events that have been read.
     after: Revision,
-    /// … up to this one.
+    /// Inclusive end of that range.
     through: Revision,
     reasons: BTreeMap<FencingToken, LossReason>,
 }
 
-/// Why grants ended, as far as this node has applied the log.
+/// The loss reasons of grants, based on the entries that this node has applied.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LossReasons {
-    /// In the order of the tokens. None: no end is known.
+    /// One per token, in order. `None` if no loss was found.
     pub(crate) reasons: Vec<Option<LossReason>>,
-    /// All ends after this revision are known.
+    /// The lookup covered all losses after this revision.
     pub(crate) complete_after: Revision,
 }
 
@@ -78,7 +78,7 @@ mod tests {
     const RELEASED: Option<LossReason> = Some(LossReason::Released);
     const EXPIRED: Option<LossReason> = Some(LossReason::Expired);
 
-    /// A node that applies entries, in each of which some grants end.
+    /// A fake node that applies entries in which grants end.
     struct FakeLossNode {
         hub: Arc<EventHub>,
         state: StateMachine,
@@ -127,7 +127,7 @@ mod tests {
     async fn loss_reasons_are_found_across_chunks_and_later_entries() {
         let mut node = FakeLossNode::new(100_000);
         node.end_grants([1], RELEASED);
-        // More than are read at once.
+        // More events than `EVENTS_PER_READ`.
         node.end_grants(10..3_000, RELEASED);
         node.end_grants([7], EXPIRED);
         let all = Revision::default();
@@ -143,7 +143,7 @@ mod tests {
         node.end_grants(10..30, RELEASED);
         node.end_grants([2], EXPIRED);
         assert_eq!(node.loss_reasons(&[1, 2]).await, (vec![None, EXPIRED], Revision { index: 2, ordinal: 19 }));
-        // A snapshot comes: what it skips may have ended others.
+        // Install a snapshot. The entries that it skips may have ended other grants.
         node.index = 50;
         node.end_grants([], RELEASED);
         node.state = StateMachine::from_rows(node.state.rows()).unwrap();

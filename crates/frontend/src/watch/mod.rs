@@ -1,16 +1,16 @@
-//! Watches: each node tells its clients what it applies, in order (RULES.md, M63).
+//! Watches: each node streams the events that it applies to its clients, in order (RULES.md, M63).
 //!
-//! 1. Apply appends the events of an entry to a `ring`, which is bounded in events and bytes. Then it wakes one task,
-//!    that of the [`EventHub`]. Apply never waits for watches, and does not know them.
-//! 2. The task looks up in an `index` which watches an event concerns. It tells each of them the revision right before
-//!    the event.
-//! 3. Each [`Watcher`] then reads from the ring by itself, as fast as its client and its `throttle` allow.
+//! 1. Apply appends the events of an entry to the `ring`, which is bounded in events and bytes, and wakes the
+//!    [`EventHub`] task. Apply never waits for watches or accesses them.
+//! 2. The task looks up the matching watches in the `index`, and signals each of them with the revision just before the
+//!    event.
+//! 3. Each [`Watcher`] then reads from the ring independently, as fast as its client and its `throttle` allow.
 //!
-//! So a watch without events costs nothing, and cannot fall out of the ring. One whose client does not read falls out,
-//! and ends with `WATCH_TOO_SLOW`.
+//! A watch without events therefore costs nothing, and cannot fall behind the ring. A watch whose client does not read
+//! falls behind, and ends with `WATCH_TOO_SLOW`.
 //!
-//! Without a leader there are no events. After `leaderless_max` (5 s) the node ends its watches, as it ends its waits:
-//! the other nodes may go on without it.
+//! Without a leader there are no events. After `leaderless_max` (5 s) the node ends its watches, like its waits,
+//! because the other nodes may be making progress without it.
 
 mod entry_events;
 mod filter;

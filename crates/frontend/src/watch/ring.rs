@@ -1,8 +1,8 @@
-//! The recent events of a node, bounded in number and bytes.
+//! A ring buffer of a node's recent events, bounded by count and by size.
 //!
-//! After a restart, the ring begins at the newest event that the checkpoint includes, and the entries after the
-//! checkpoint fill it again. After a snapshot it begins there, and a watch that missed what the snapshot skipped ends
-//! with `OUT_OF_RANGE`.
+//! After a restart, the ring starts at the newest event that the checkpoint includes, and is refilled by the entries
+//! after the checkpoint. After a snapshot is installed, the ring starts at the snapshot, and a watch that missed the
+//! skipped events ends with `OUT_OF_RANGE`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,72 +11,70 @@ use leasehold_state_machine::{Event, Revision};
 
 use super::entry_events::EntryEvents;
 
-/// A reader takes about so many events at a time, because packed ones are unpacked for each read.
+/// Approximate number of events per read. It is limited because packed events are unpacked on every read.
 const EVENTS_PER_READ: usize = 1_024;
 
-/// How much the ring may hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RingBounds {
     pub(crate) events_max: usize,
     pub(crate) bytes_max: usize,
 }
 
-/// The events of one entry.
+/// The events of one log entry.
 #[derive(Debug)]
 struct RingEntry {
     index: u64,
     events: EntryEvents,
 }
 
-/// Events by revision, the oldest first. The newest entry with events stays, however large it is.
+/// Events in revision order. The newest entry with events is always retained, regardless of its size.
 #[derive(Debug)]
 pub(crate) struct EventRing {
     bounds: RingBounds,
     entries: VecDeque<RingEntry>,
     event_count: usize,
     bytes: usize,
-    /// The oldest revision after which a watch can resume: all events after it are here.
+    /// The oldest revision from which a watch can resume. The ring has all events after it.
     oldest: Revision,
-    /// Where the ring began. Events before it were skipped, and not dropped for want of room.
+    /// The revision at which the ring started. Earlier events were skipped rather than evicted.
     start_revision: Revision,
-    /// Index of the last entry that was added.
     last_index: u64,
 }
 
-/// A part of the ring.
+/// A contiguous range of entries from the ring.
 #[derive(Debug, Default)]
 pub(crate) struct EventChunk<E = Arc<[Event]>> {
-    /// The events of each entry, in order. The reader may have read some events of the first entry already.
+    /// The events of each entry, in order. The reader may already have seen some events of the first entry.
     pub(crate) entries: Vec<E>,
-    /// The chunk has all events up to this revision.
+    /// The chunk covers all events up to this revision.
     pub(crate) through: Revision,
     /// Whether the ring has more events after these.
     pub(crate) has_more: bool,
 }
 
 impl EventChunk<EntryEvents> {
-    /// Unpacks the events. Call it without a lock on the ring, so that apply does not wait for it.
+    /// Unpacks the events. Call this without holding the ring's lock, so that apply is not blocked.
     pub(crate) fn unpack(self) -> EventChunk {
         let Self { entries, through, has_more } = self;
         EventChunk { entries: entries.iter().map(EntryEvents::unpack).collect(), through, has_more }
     }
 }
 
-/// The events after a revision are not here, or no longer.
+/// The error returned when the ring lacks some of the events after a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EventGap {
-    /// The oldest revision after which a watch may begin.
+    /// The oldest revision from which a watch can resume.
     pub(crate) oldest: Revision,
-    /// The revision lies before the beginning of the ring: a snapshot skipped events, or the node started after them.
+    /// Whether the revision precedes the start of the ring, because a snapshot skipped the events or the node started
+    /// after them.
     pub(crate) skipped: bool,
 }
 
-/// The last revision of an entry.
+/// Returns the highest possible revision of the entry at `index`.
 pub(crate) fn last_revision_of(index: u64) -> Revision {
     Revision { index, ordinal: u32::MAX }
 }
 
-/// The revision right before one.
 pub(crate) fn previous_revision(revision: Revision) -> Revision {
     match revision.ordinal.checked_sub(1) {
         Some(ordinal) => Revision { ordinal, ..revision },
@@ -86,7 +84,7 @@ pub(crate) fn previous_revision(revision: Revision) -> Revision {
 
 impl EventRing {
     pub(crate) fn new(bounds: RingBounds) -> Self {
-        // No event has this revision. A watch from the very beginning begins after it.
+        // No event has this revision, so a watch that starts after it sees every event.
         let start_revision = Revision::default();
         Self {
             bounds,
@@ -99,7 +97,7 @@ impl EventRing {
         }
     }
 
-    /// Drops all events, and begins after an entry. Up to there, no event is later than `newest`.
+    /// Drops all events, and restarts after the entry at `index`. No event up to that entry may be later than `newest`.
     pub(crate) fn begin_after(&mut self, index: u64, newest: Revision) {
         *self = Self { oldest: newest, start_revision: newest, last_index: index, ..Self::new(self.bounds) };
     }
@@ -124,8 +122,8 @@ impl EventRing {
         }
     }
 
-    /// The events after a revision: at most `entries_max` entries, and no further entry after [`EVENTS_PER_READ`]
-    /// events.
+    /// Returns the events after `revision`. The chunk ends after `entries_max` entries, or with the entry that reaches
+    /// [`EVENTS_PER_READ`] events.
     pub(crate) fn events_after(
         &self,
         revision: Revision,
@@ -182,7 +180,7 @@ mod tests {
             ring.push(index, events(index, 2));
         }
         ring.push(9, events(9, 0));
-        // The two events of entry 3 made room.
+        // The two events of entry 3 were evicted.
         let last_dropped = Revision { index: 3, ordinal: 1 };
         assert_eq!(
             ring.events_after(Revision { index: 3, ordinal: 0 }, 9).unwrap_err(),

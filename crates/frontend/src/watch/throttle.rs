@@ -1,7 +1,7 @@
-//! Limits the rate at which a node delivers events, so that watches cannot starve locks.
+//! Limits the rate at which a node delivers events, so that watches cannot starve lock operations.
 //!
-//! A watch pays after it has delivered a batch, so a quiet one is not delayed. One that is throttled for long falls out
-//! of the ring, and ends with `WATCH_TOO_SLOW`.
+//! A watch is charged after it has delivered a batch, so a watch with few events is not delayed. A watch that is
+//! throttled for long falls behind the ring, and ends with `WATCH_TOO_SLOW`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,15 +13,15 @@ use tokio::time::Instant;
 use crate::auth::QuotaClass;
 use crate::quota::RateLimiter;
 
-/// Writing a message costs about as much as encoding so many events.
+/// Writing a message costs about as much as encoding this many events.
 const MESSAGE_COST_EVENTS: usize = 16;
-/// A watch pays once it has delivered so many events.
+/// A watch is charged once it has delivered this many events.
 const CHARGE_BATCH_EVENTS: usize = 256;
-/// The node delivers as many events as so many principals may get.
+/// The node's rate limit, as a multiple of the per-principal limit.
 const PRINCIPALS_AT_FULL_RATE: u32 = 2;
 const BURST: Duration = Duration::from_millis(20);
 
-/// The rates of a node and of its principals.
+/// The event rate limiters of a node and of its principals.
 #[derive(Debug)]
 pub(crate) struct WatchThrottles {
     events_per_second: usize,
@@ -29,7 +29,7 @@ pub(crate) struct WatchThrottles {
     principals: Mutex<BTreeMap<QuotaClass, Weak<RateLimiter>>>,
 }
 
-/// The account of one watch.
+/// The throttling state of one watch.
 #[derive(Debug)]
 pub(crate) struct WatchThrottle {
     events_per_second: usize,
@@ -39,7 +39,7 @@ pub(crate) struct WatchThrottle {
 }
 
 impl WatchThrottles {
-    /// Delivers at most `events_per_second` events to all watches of one principal.
+    /// `events_per_second` is the limit for all watches of one principal combined.
     pub(crate) fn new(events_per_second: usize) -> Self {
         Self { events_per_second, node: RateLimiter::new(BURST), principals: Mutex::default() }
     }
@@ -62,7 +62,8 @@ impl WatchThrottles {
 }
 
 impl WatchThrottle {
-    /// Counts a message. Returns when the next one may follow, if this one completes a batch.
+    /// Accounts for a message. If it completes a batch, returns the earliest time at which the next message may be
+    /// sent.
     pub(crate) fn charge(&mut self, events: usize) -> Option<Instant> {
         self.uncharged_events += MESSAGE_COST_EVENTS + events;
         if self.uncharged_events < CHARGE_BATCH_EVENTS {

@@ -1,8 +1,8 @@
 //! Maps log time to wall-clock time, for the history of a lock.
 //!
-//! Log time stands still while a cluster is idle or down (M45, M46), so it cannot tell when last night's job ran. A
-//! node therefore records the offset between the two clocks whenever that offset changes. The result is only displayed:
-//! no decision depends on it.
+//! Log time does not advance while a cluster is idle or down (M45, M46), so it cannot be used to date past events. A
+//! node therefore records the offset between the two clocks whenever it changes. The result is for display only, and no
+//! decision depends on it.
 
 use std::collections::VecDeque;
 
@@ -11,10 +11,10 @@ use leasehold_state_machine::Event;
 
 /// An offset that has grown by no more than this is not recorded.
 const TOLERANCE_MS: u64 = 250;
-/// Takes 1 MiB. The history ends at the oldest offset that is kept.
+/// Limits the offsets to 1 MiB. A lock's history reaches back only to the oldest retained offset.
 const OFFSETS_MAX: usize = 65_536;
 
-/// Wall-clock time minus log time, from one log entry on.
+/// Wall-clock time minus log time, valid from a given log index.
 #[derive(Debug, Clone, Copy)]
 struct ClockOffset {
     from_index: u64,
@@ -26,14 +26,14 @@ pub(super) struct WallClockMap {
     clock: Clock,
     /// Ascending in both fields.
     offsets: VecDeque<ClockOffset>,
-    /// The events after this log entry can be dated.
+    /// Events after this log index can be dated.
     after_index: u64,
-    /// When the recording started. None once an offset has been dropped.
+    /// The time at which recording started. `None` once an offset has been evicted.
     started_unix_ms: Option<u64>,
 }
 
 impl WallClockMap {
-    /// Starts recording after a log entry.
+    /// Starts recording after the given log index.
     pub(super) fn starting_after(after_index: u64) -> Self {
         let mut times = Self { clock: Clock::system(), offsets: VecDeque::new(), after_index, started_unix_ms: None };
         times.started_unix_ms = Some(times.now_unix_ms());
@@ -44,12 +44,12 @@ impl WallClockMap {
         u64::try_from(self.clock.unix().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// The log entry after which events can be dated, and the time when it was reached, if known.
+    /// Returns the log index after which events can be dated, and the time when it was reached, if known.
     pub(super) fn history_start(&self) -> (u64, Option<u64>) {
         (self.after_index, self.started_unix_ms)
     }
 
-    /// Records that the entry with these events is being applied.
+    /// Records the current clock offset for the entry that produced `events`.
     pub(super) fn on_applied(&mut self, events: &[Event]) {
         if let Some(event) = events.first() {
             self.record(event.revision.index, self.now_unix_ms().saturating_sub(event.at.0));
@@ -61,7 +61,8 @@ impl WallClockMap {
     }
 
     fn record(&mut self, mut from_index: u64, ms: u64) {
-        // Log time never runs faster than real time. So a greater offset belongs to an entry that was applied late.
+        // Log time never runs faster than real time, so an earlier, larger offset belongs to an entry that was applied
+        // late.
         while let Some(late) = self.offsets.back().filter(|last| last.ms > ms) {
             from_index = late.from_index;
             self.offsets.pop_back();

@@ -1,4 +1,4 @@
-//! One watch.
+//! Reads the events for one watch from the ring.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,25 +15,25 @@ use super::ring::{EventChunk, EventGap, previous_revision};
 use crate::convert;
 use crate::error::CallError;
 
-/// A message is sent once it has so many events, or is so long. The events of one revision always come in one message,
-/// because a watch resumes after a revision.
+/// A message is sent once it has this many events or reaches `BYTES_PER_MESSAGE`. The events of one revision are never
+/// split across messages, because a watch resumes after a revision.
 const EVENTS_PER_MESSAGE: usize = 256;
 const BYTES_PER_MESSAGE: usize = 256 << 10;
 
-/// A watch, and how far it has come. It costs nothing while its client does not read, or while no event concerns it.
+/// A watch and its position in the ring. It does no work while its client is not reading, or while no events match.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     registration: WatchRegistration,
-    /// All events up to this were told, or do not concern this watch.
+    /// All matching events up to this revision have been delivered.
     cursor: Revision,
-    /// The revision after which the watch begins. None: the first message has told it.
+    /// The revision after which the watch starts. `None` once the first message has reported it.
     unsent_start: Option<Revision>,
     progress_interval: Duration,
     next_progress: Instant,
 }
 
 impl Watcher {
-    /// Registers a watch, which is notified of events from here on. Call [`Watcher::begin_after`] before you use it.
+    /// Registers a watch, which is notified of events from now on. Call [`Watcher::begin_after`] before using it.
     pub(crate) fn register(
         hub: &Arc<EventHub>,
         filter: WatchFilter,
@@ -44,14 +44,14 @@ impl Watcher {
         Ok(Self { registration, cursor: Revision::default(), unsent_start: None, progress_interval, next_progress })
     }
 
-    /// Begins with the events after `revision`, if the ring has all of them.
+    /// Starts the watch after `revision`. Fails if the ring lacks any of the subsequent events.
     pub(crate) async fn begin_after(&mut self, revision: Revision) -> Result<(), CallError> {
         (self.cursor, self.unsent_start) = (revision, Some(revision));
         let compacted_error = |EventGap { oldest, .. }| CallError::RevisionCompacted { revision, oldest };
         loop {
             let chunk = self.registration.hub().events_after(self.cursor).map_err(compacted_error)?;
-            // The events before the first one for this watch count as read, so that the watch does not fall out of the
-            // ring.
+            // Skip ahead to the first matching event, so that the watch does not fall behind the ring because of
+            // unrelated events.
             if let Some(first) = self.first_match(&chunk) {
                 self.registration.signal().notify(previous_revision(first));
                 return Ok(());
@@ -64,7 +64,7 @@ impl Watcher {
         }
     }
 
-    /// The first event of a chunk that concerns this watch.
+    /// Returns the revision of the first unread event in `chunk` that matches the filter.
     fn first_match(&self, chunk: &EventChunk) -> Option<Revision> {
         let mut matched = Vec::new();
         let mut events = chunk.entries.iter().flat_map(|entry| entry.iter());
@@ -77,7 +77,7 @@ impl Watcher {
         first.map(|event| event.revision)
     }
 
-    /// The next message. No event is lost if the future is dropped before it resolves.
+    /// Returns the next message. No event is lost if the future is dropped before it resolves.
     pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CallError> {
         if let Some(from) = self.unsent_start.take() {
             return Ok(v1::WatchResponse { from: Some(convert::revision(from)), ..Default::default() });
@@ -104,10 +104,10 @@ impl Watcher {
         }
     }
 
-    /// Reads on to the next events for this watch, without waiting. None: there were none in what was read. If more
-    /// follows, the watch was notified.
+    /// Reads the next chunk without waiting. Returns `None` if it has no matching events. If more events remain, the
+    /// watch's signal is set again.
     fn try_read(&mut self) -> Result<Option<v1::WatchResponse>, CallError> {
-        // In this order, so that a notification between the two calls is seen by the second.
+        // The order of these two calls matters: the second one sees any notification that arrives between them.
         let notified_through = self.registration.hub().notified_through();
         let Some(pending_after) = self.registration.signal().take() else {
             self.cursor = self.cursor.max(notified_through);
@@ -123,14 +123,14 @@ impl Watcher {
         Ok(Some(v1::WatchResponse { events, ..Default::default() }))
     }
 
-    /// The events of a chunk that go into the next message.
+    /// Collects the matching events of `chunk` that fit in one message, and advances the cursor.
     fn next_batch(&mut self, chunk: &EventChunk) -> Vec<v1::WatchEvent> {
         let mut events: Vec<v1::WatchEvent> = Vec::new();
         let mut bytes = 0;
         let (cursor, entries) = (self.cursor, chunk.entries.iter().flat_map(|entry| entry.iter()));
         for event in entries.filter(|event: &&Event| event.revision > cursor) {
             if events.len() >= EVENTS_PER_MESSAGE || bytes >= BYTES_PER_MESSAGE {
-                // The rest is for the next message.
+                // Leave the rest for the next message.
                 self.registration.signal().notify(self.cursor);
                 return events;
             }

@@ -1,4 +1,4 @@
-//! Watches of hand-made events.
+//! Tests of watches with synthetic events.
 
 use leasehold_consensus::{ApplyObserver, runtime};
 use leasehold_state_machine::{EntryId, EventKind, FencingToken, LeaseId, LogTime, LossReason, Mode, StateMachine};
@@ -8,7 +8,7 @@ use super::super::ring::last_revision_of;
 use super::*;
 use crate::options::FrontendOptions;
 
-/// A node that applies what a test makes up.
+/// A fake node that applies synthetic events.
 struct FakeWatchNode {
     hub: Arc<EventHub>,
     state: StateMachine,
@@ -71,7 +71,7 @@ impl FakeWatchNode {
     }
 }
 
-/// The indexes of the next events. Messages about progress are passed over.
+/// Returns the log indexes of the events in the next message, skipping progress messages.
 async fn next_event_indexes(watcher: &mut Watcher) -> Vec<u64> {
     loop {
         let message = watcher.next().await.unwrap();
@@ -176,13 +176,13 @@ async fn watch_count_is_limited_and_close_ends_watches() {
 #[tokio::test]
 async fn watch_from_past_revision_skips_unrelated_events() {
     let mut node = FakeWatchNode::new(8);
-    // Without a watch, the task of the hub does not run.
+    // The hub's task runs only while there is a watch.
     let other = node.watch("other").await;
     node.apply_losses(&["busy"]);
     node.wait_until_notified().await;
     drop(other);
     let mut watcher = node.watch_after(WatchTarget::Lock("quiet".into()), last_revision_of(0)).await.unwrap();
-    // Its client takes its time.
+    // The client does not read during these entries.
     for _ in 0..5 {
         for _ in 0..8 {
             node.apply_losses(&["busy"]);
@@ -197,7 +197,7 @@ async fn watch_from_past_revision_skips_unrelated_events() {
 async fn apply_does_not_wake_hub_without_watches() {
     let mut node = FakeWatchNode::new(100);
     node.apply_losses(&["a"]);
-    // The task of the hub does not run before this one waits.
+    // The hub's task cannot run until this task yields.
     assert!(!node.hub.take_wakeup());
     let mut watcher = node.watch_after(WatchTarget::Lock("a".into()), last_revision_of(0)).await.unwrap();
     node.apply_losses(&["a"]);
@@ -208,7 +208,7 @@ async fn apply_does_not_wake_hub_without_watches() {
     drop(watcher);
     node.apply_losses(&["a"]);
     assert!(!node.hub.take_wakeup());
-    // A later watch tells events during which there was no watch.
+    // A later watch also receives the events that were applied while there was no watch.
     let mut late = node.watch_after(WatchTarget::Lock("a".into()), last_revision_of(2)).await.unwrap();
     assert_eq!(next_event_indexes(&mut late).await, [4]);
     node.apply_losses(&["a"]);

@@ -1,4 +1,4 @@
-//! Callers with tokens: what each door lets them do.
+//! Token authorization in each API.
 
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_proto::v1;
@@ -18,7 +18,7 @@ use crate::server::{
     session_acquire, session_id, with_timeout,
 };
 
-/// Sends a token with each call.
+/// An interceptor that adds a bearer token to each call.
 #[derive(Clone)]
 struct Bearer(AsciiMetadataValue);
 
@@ -66,7 +66,7 @@ async fn token_grants_access_only_to_its_namespaces() {
     assert_eq!(code_and_reason(billing.history(history("default")).await), denied);
     assert_eq!(billing.history(history("billing")).await.unwrap().into_inner().entries.len(), 1);
 
-    // A fencing token is a public number, and no right to the lock.
+    // A fencing token is public and does not authorize access to the lock.
     let release_request = v1::ReleaseRequest { namespace: "billing".into(), ..release("a", held.grants[0].token) };
     assert_eq!(code_and_reason(rival.release(release_request.clone()).await), denied);
     let renew = renewal(vec![v1::RenewLease { lease: held.lease.clone(), ..Default::default() }]);
@@ -79,7 +79,7 @@ async fn token_grants_access_only_to_its_namespaces() {
         code_and_reason(client_with_token(&server, "lht_other").acquire(acquire_in_billing("b")).await),
         unknown
     );
-    // What a proxy on the way asks for is none of ours.
+    // A bearer token meant for an intermediate proxy is ignored.
     expect_granted(
         client_with_token(&server, "eyJhbGciOiJub25lIn0.e30.")
             .acquire(acquire_in_billing("b"))
@@ -95,7 +95,7 @@ async fn contended_locks_are_listed_across_readable_namespaces() {
     server.grant_access("viewer", "lht_viewer", Role::Read, &["billing*"]).await;
     server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
     server.change_access(ChangeAccess::Require { on: true }).await;
-    // The locks have the same name, so only the namespace tells them apart.
+    // The locks have the same name, so only the namespace distinguishes them.
     for namespace in ["billing-us", "stock", "billing-eu", "billing-ap"] {
         let mut worker = client_with_token(&server, "lht_worker");
         let request = |wait_ms| v1::AcquireRequest { namespace: namespace.into(), ..acquire("a", wait_ms) };
@@ -147,7 +147,7 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
     assert!(anonymous.renew(renew).await.unwrap().into_inner().leases[0].alive);
     assert!(anonymous.release(release("old", grant.token)).await.unwrap().into_inner().released);
 
-    // Others see who holds a lock, but not the id that it hangs on.
+    // Other principals can see a lock's owner, but not its lease id.
     let mut viewer = client_with_token(&server, "lht_viewer");
     let read_lock = async |mut locks: AuthenticatedClient| {
         locks.get(get_request("", "new")).await.unwrap().into_inner().lock.unwrap()
@@ -225,7 +225,7 @@ async fn stream_authorizes_each_operation_as_its_principal() {
     );
 }
 
-/// Takes a lock through Dapr's API over HTTP. Returns the status and the body.
+/// Acquires a lock through Dapr's HTTP API. Returns the status and the body.
 async fn lock_over_http(server: &Server, resource: &str, header: &str) -> (String, String) {
     let body = format!(r#"{{"resourceId":"{resource}","lockOwner":"me","expiryInSeconds":60}}"#);
     let head = "POST /v1.0-alpha1/lock/store HTTP/1.1\r\nhost: test\r\nconnection: close\r\n";

@@ -1,4 +1,4 @@
-//! Input that no real client sends. The node refuses the field by its name, or ends the connection, and goes on.
+//! Invalid input. The node must report the invalid field or close the connection, and keep running.
 
 use std::net::SocketAddr;
 
@@ -160,7 +160,7 @@ async fn oversized_request_is_rejected() {
     server.hold("a").await;
 }
 
-/// Sends bytes and reads until the other side ends the connection.
+/// Sends bytes and reads until the server closes the connection.
 async fn send_and_drain(address: SocketAddr, bytes: &[u8]) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     // The server may close the connection before it has read everything.
@@ -196,7 +196,8 @@ async fn malformed_protobuf_is_rejected() {
     let mut grpc = tonic::client::Grpc::new(server.channel());
     grpc.ready().await.unwrap();
     let path = "/leasehold.v1.LockService/Acquire".parse().unwrap();
-    // Field 2 holds locks there and a name here; field 3 an owner there and a number here.
+    // The field types do not match `AcquireRequest`. Field 2 is a name instead of a lock list, and field 3 is a number
+    // instead of an owner.
     let garbage = v1::GetRequest { namespace: String::new(), name: "\u{fff}".into(), stale: true };
     let codec = tonic_prost::ProstCodec::<v1::GetRequest, v1::AcquireResponse>::default();
     let status = grpc.unary(Request::new(garbage), path, codec).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! `Connect` streams: many operations, answered as they finish.
+//! `Connect` streams, which multiplex operations and respond in completion order.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ async fn waits_do_not_block_later_operations() {
     let rejected = stream.error(9).await;
     assert_eq!((rejected.code, rejected.field.as_str()), (Code::ResourceExhausted.into(), "stream_waits_max"));
     eventually("queued", || server.queue_length("a") == 8).await;
-    // A request that waits may be sent again.
+    // A waiting request can be retried even at the limit.
     let again = v1::AcquireRequest { attempt: 2, ..waiting };
     stream.send(vec![(10, Asked::Acquire(again))]).await;
     assert_eq!(stream.error(1).await.reason, "SUPERSEDED");
@@ -90,7 +90,7 @@ async fn waits_do_not_block_later_operations() {
     eventually("one granted", || server.queue_length("a") == 7).await;
 }
 
-/// Calls that were answered, whatever the result.
+/// Returns the number of completed calls with these labels, regardless of result.
 async fn count_calls(server: &Server, labels: &str) -> u64 {
     let metrics = http_get(server.http, "/metrics").await;
     let counts = metrics.lines().filter(|line| line.starts_with(&format!("leasehold_calls_total{labels}")));
@@ -101,7 +101,7 @@ async fn count_calls(server: &Server, labels: &str) -> u64 {
 async fn unread_responses_are_bounded() {
     let options = FrontendOptions { stream_unread_bytes_max: 1 << 20, ..FrontendOptions::default() };
     assert_unread_limit_enforced(options, "stream_unread_bytes_max").await;
-    // Each stream may leave much unread, and a node has thousands of streams.
+    // The per-stream limit is not enough, because a node can have thousands of streams.
     let options = FrontendOptions { unread_bytes_max: 1 << 20, ..FrontendOptions::default() };
     assert_unread_limit_enforced(options, "unread_bytes_max").await;
 }
@@ -117,10 +117,10 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     }
     let lists = r#"{door="connect",call="list","#;
     let before = count_calls(&server, lists).await;
-    // Some 50 KB each, of which the connection takes a few MB.
+    // Each response is about 50 KB, and the connection buffers only a few MB.
     stream.send((1..=READS).map(|i| (i, Asked::List(v1::ListRequest::default()))).collect()).await;
     let all_done = async {
-        // The memory is that of the process, and other tests add a little.
+        // The counter is process-wide, so other tests may add to it.
         while count_calls(&server, lists).await < before + READS {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -142,7 +142,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     assert!(matches!(stream.response(1).await, Body::List(_)), "once they are read there is room");
 }
 
-/// Applications share connections, and the renewals of the others must get through.
+/// Applications share connections, so a stalled stream must not block the renewals of the others.
 #[tokio::test]
 async fn unread_streams_do_not_block_shared_connection() {
     let server = Server::start_with(FrontendOptions { stream_operations_max: 8, ..FrontendOptions::default() }).await;
@@ -151,11 +151,11 @@ async fn unread_streams_do_not_block_shared_connection() {
         locks.acquire(acquire(&format!("{i}{}", "n".repeat(400)), None)).await.unwrap();
     }
     let mut unread = Vec::new();
-    // Three such streams would use up what a client takes for a connection.
+    // Three such streams would exhaust the client's connection-level flow control window.
     for _ in 0..2 {
         let (requests, receiver) = mpsc::channel(1);
         unread.push(locks.clone().connect(ReceiverStream::new(receiver)).await.unwrap());
-        // Some 50 KB each, and 3 MB of requests behind them.
+        // Each response is about 50 KB, and 3 MB of further requests follow.
         let list = |id| v1::Operation { id, timeout_ms: 0, operation: Some(Asked::List(v1::ListRequest::default())) };
         let mut message = v1::ConnectRequest { operations: (1..=1_000).map(list).collect() };
         while let Ok(sent) = tokio::time::timeout(Duration::from_millis(300), requests.send(message)).await {

@@ -1,4 +1,4 @@
-//! Converting a grant without letting go of the lock.
+//! Converting a grant to another mode without releasing the lock.
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as Acquired;
@@ -20,7 +20,7 @@ fn convert_request(token: u64, mode: v1::Mode, wait_ms: Option<u64>) -> v1::Acqu
     }
 }
 
-/// Two sessions share lock a.
+/// Starts a server on which two sessions hold lock `a` in shared mode.
 async fn start_with_shared_lock() -> (Server, v1::Grant, v1::Grant) {
     let server = Server::start().await;
     for session in [1, 2] {

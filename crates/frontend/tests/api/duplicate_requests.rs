@@ -1,4 +1,4 @@
-//! A client sends one request again before it has an answer, and drops the second call once the first is answered.
+//! A client resends a request before it has a response, and drops the duplicate call once the first one completes.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use leasehold_state_machine::LEVEL_RESEND_TRACKING;
 use crate::server::{Server, ServerConfig, acquire, eventually, request_id, spawn_waiter};
 use crate::stream::ConnectStream;
 
-/// How the second send goes.
+/// The transport that carries the duplicate request.
 #[derive(Clone, Copy, Debug)]
 enum Transport {
     Unary,
     Stream,
 }
 
-/// Sends a request a second time when its lock is held already, and drops that call at many different moments. The
-/// first answer must stay true.
+/// Resends a request whose lock is already granted, and drops the duplicate after varying delays. The original grant
+/// must survive.
 async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Transport, attempt: u32) {
     for round in 0..30_u64 {
         let name = format!("{transport:?}-{attempt}-{round}");
@@ -27,7 +27,7 @@ async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Tr
         let first = v1::AcquireRequest { request_id: id, ..acquire(&name, None) };
         let token = server.acquire_now(first.clone()).await.token;
         let again = v1::AcquireRequest { attempt, ..first };
-        // What is tested is the moment of the drop, so this time has to pass.
+        // The timing of the drop is under test, so a real sleep is needed.
         let drop_delay = Duration::from_micros(round * 100);
         match transport {
             Transport::Unary => {
@@ -43,7 +43,8 @@ async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Tr
                 drop(stream);
             }
         }
-        // This call is given up in the same way, and later.
+        // This later call is canceled the same way, so once it has left the queue, the duplicate's cancel has been
+        // processed too.
         let marker = v1::AcquireRequest { request_id: None, ..acquire(&name, Some(30_000)) };
         let waiter = spawn_waiter(server, marker).await;
         waiter.abort();
@@ -62,7 +63,7 @@ async fn dropped_duplicate_request_does_not_undo_grant() {
     }
 }
 
-/// A cluster that was upgraded, and whose level was not raised yet.
+/// Simulates a cluster that was upgraded but whose format level has not been raised yet.
 #[tokio::test]
 async fn dropped_duplicate_request_does_not_undo_grant_at_older_level() {
     let server = ServerConfig { level_max: LEVEL_RESEND_TRACKING - 1, ..ServerConfig::default() }.start().await;

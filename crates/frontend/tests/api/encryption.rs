@@ -1,4 +1,4 @@
-//! The doors over TLS.
+//! All APIs over TLS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tonic::transport::Endpoint;
 use crate::health::http_get;
 use crate::server::{Server, acquire, expect_granted, with_timeout};
 
-/// A node that takes only TLS, and what a client needs for it.
+/// Starts a node that accepts only TLS. Also returns the cluster secret that clients need to connect.
 async fn start() -> (Server, [ClusterSecret; 1]) {
     let secrets = [ClusterSecret::generate().unwrap()];
     let tls = NodeTls::of_secrets(&secrets, Vec::new()).unwrap();
@@ -34,7 +34,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Connects as a program does that has only the certificate of the cluster.
+/// Connects as a client that has only the cluster's CA certificate.
 async fn connect(secrets: &[ClusterSecret], address: SocketAddr) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     let authority = ca_certificates_pem(secrets).unwrap();
@@ -62,7 +62,7 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     let mut response = [0; 5];
     with_timeout(redis.read_exact(&mut response)).await.unwrap();
     assert_eq!(&response, b"+OK\r\n");
-    // What a client asks before it ends its sending side is answered.
+    // Requests sent before a half-close still get replies.
     redis.write_all(b"SET last me NX PX 60000\r\nGET over-redis\r\n").await.unwrap();
     redis.shutdown().await.unwrap();
     let mut rest = String::new();
@@ -92,7 +92,7 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     let rejected = server.locks().get(leasehold_proto::v1::GetRequest::default()).await.unwrap_err();
     assert!(leasehold_platform::net::is_tls_required(&rejected), "{rejected:?}");
 
-    // Probes and scrapers have no certificates.
+    // Health probes and metrics scrapers have no certificates, so their routes allow plaintext.
     assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
     let metrics = http_get(server.http, "/metrics").await;
     for series in [
@@ -111,7 +111,7 @@ async fn stalled_handshakes_do_not_block_other_clients() {
     for address in [server.client, server.http, server.redis] {
         for _ in 0..200 {
             let mut stream = TcpStream::connect(address).await.unwrap();
-            // The beginning of a message that says how long it is.
+            // The start of a TLS handshake record whose remainder never arrives.
             stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).await.unwrap();
             open.push(stream);
         }

@@ -1,4 +1,4 @@
-//! Calls that name a token: values, checks, exact renewals.
+//! Calls that take a fencing token: setting values, checking tokens and exact renewals.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ async fn check_token_distinguishes_current_released_and_wrong_tokens() {
     assert_eq!(past.loss.unwrap().reason(), v1::LossReason::Released);
 }
 
-/// The tables know only the time of their last entry, which may be a quarter of a second old.
+/// The state records only the time of the last applied entry, which may be 250 ms old.
 #[tokio::test]
 async fn reported_ttl_excludes_elapsed_time() {
     let server = Server::start().await;

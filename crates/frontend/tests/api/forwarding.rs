@@ -1,4 +1,5 @@
-//! Calls through a follower that follow the client's own write. Each must cost one forwarded command, and no read.
+//! Calls through a follower right after the client's own write. Each must cost one forwarded command and no read
+//! barrier.
 
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_proto::dapr::dapr_client::DaprClient;

@@ -1,4 +1,4 @@
-//! What load balancers, probes and grpcurl use: health, version, metrics, reflection.
+//! Health, version, metrics and reflection endpoints, as used by load balancers, probes and grpcurl.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -79,7 +79,7 @@ async fn health_endpoints_accept_get_head_and_options() {
 async fn idle_single_node_cluster_stays_ready() {
     let server = Server::start().await;
     let mut leader = server.node.leader();
-    // Longer than a leader with followers may be without an answer of theirs.
+    // This exceeds the time that a leader may remain without responses from a quorum.
     let lost = tokio::time::timeout(Duration::from_secs(2), leader.wait_for(Option::is_none)).await.is_ok();
     assert!(!lost, "its leader was given up although it is a quorum by itself");
     server.hold("a").await;

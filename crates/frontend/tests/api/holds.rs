@@ -1,4 +1,4 @@
-//! Holds: one call, repeated, that takes locks and keeps them.
+//! Holds, which acquire and renew locks by repeating a single call.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn end_hold(server: &Server, number: u64) -> v1::EndHoldResponse {
     with_timeout(HoldServiceClient::new(server.channel()).end_hold(request)).await.unwrap().into_inner()
 }
 
-/// Sends a request whose answer takes long.
+/// Sends a request in a background task.
 fn spawn_hold(server: &Server, request: v1::HoldRequest) -> JoinHandle<Result<State, Status>> {
     let mut client = HoldServiceClient::new(server.channel());
     runtime::spawn(async move { Ok(client.hold(request).await?.into_inner().state.expect("every answer has a state")) })
@@ -90,7 +90,7 @@ async fn long_poll_returns_grant() {
     assert!(expect_held_token(&with_timeout(second).await.unwrap().unwrap()) > first);
 }
 
-/// A grant from the queue lasts 30 s at most, unless its client is there.
+/// A grant to a queued waiter lasts at most 30 s, unless its client is waiting for the response.
 #[tokio::test]
 async fn long_polling_waiter_gets_full_ttl() {
     let server = Server::start().await;
@@ -128,7 +128,7 @@ async fn client_cannot_raise_low_water_mark_of_holds() {
     send(&server, hold(1, &["a"])).await.unwrap();
     send(&server, waiting_hold(2, &["a"], 0)).await.unwrap();
     let _generated = crate::server::spawn_waiter(&server, acquire("a", Some(30_000))).await;
-    // The numbers that this node derived: for a hold, and for a request without an id.
+    // The request ids that this node generated, one for a hold and one for a request without an id.
     let derived = server.node.state().waiting_requests_of(|_| true);
     assert_eq!(derived.len(), 2);
     for (number, (request, _)) in derived.into_iter().enumerate() {
@@ -141,7 +141,7 @@ async fn client_cannot_raise_low_water_mark_of_holds() {
     server.acquire_now(acquire("b", None)).await;
 }
 
-/// Two nodes may see the same client under two addresses.
+/// The default owner is the client's address, which two nodes may see differently.
 #[tokio::test]
 async fn hold_identity_ignores_owner_and_ttl() {
     let server = Server::start().await;
@@ -151,7 +151,7 @@ async fn hold_identity_ignores_owner_and_ttl() {
     assert_eq!(invalid_field(HoldServiceClient::new(server.channel()).hold(hold(1, &["b"])).await), "id");
 }
 
-/// Shell scripts do not count their requests.
+/// Shell scripts do not number their requests.
 #[tokio::test]
 async fn wait_continues_regardless_of_send_number() {
     let server = Server::start().await;
@@ -254,7 +254,7 @@ async fn circular_wait_between_actors_returns_deadlock() {
     };
     assert_eq!(deadlock.cycle.len(), 2);
     assert_eq!(deadlock.cycle[0].actor, "p/y");
-    // The same task of another process is another one.
+    // The same actor name in another process is a different actor.
     assert!(matches!(
         send(&server, with_actor("q", "y", waiting_hold(5, &["a"], 0))).await.unwrap(),
         State::Waiting(_)
@@ -315,7 +315,7 @@ async fn invalid_field_is_reported() {
     assert_eq!(server.get("b").await.holders[0].owner, "127.0.0.1");
 }
 
-/// A client that is gone neither holds a lock for long nor stands in the way.
+/// A client that disappears must not keep its lock or its queue position for long.
 #[tokio::test]
 async fn hold_expires_when_requests_stop() {
     let server = Server::start().await;

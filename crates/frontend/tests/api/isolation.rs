@@ -1,4 +1,4 @@
-//! What one client can consume of a node: connections, buffers, watches and waits.
+//! Limits on the connections, buffers, watches and waits that one client can use.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tonic::{Code, Request};
 
 use crate::server::{Server, acquire, eventually, with_timeout};
 
-/// A node that requires tokens. `lht_a` and `lht_b` are valid for the default namespace, `lht_other` is not.
+/// Starts a node that requires tokens. `lht_a` and `lht_b` are valid for the default namespace, and `lht_other` is not.
 async fn start(options: FrontendOptions) -> Server {
     let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
     let server = Server::start_with(FrontendOptions { dapr, ..options }).await;
@@ -36,12 +36,11 @@ fn post(path: &str, token: &str, body: &str) -> String {
     format!("POST {path} HTTP/1.1\r\nauthorization: Bearer {token}\r\ncontent-length: {length}\r\n\r\n{body}")
 }
 
-/// The same, and the node closes the connection after it.
 fn with_connection_close(request: &str) -> String {
     request.replacen("\r\n", "\r\nconnection: close\r\n", 1)
 }
 
-/// Sends all of a request before it reads, as simple clients do.
+/// Sends the whole request before reading, as simple clients do.
 async fn send(to: SocketAddr, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(to).await.unwrap();
     with_timeout(stream.write_all(request.as_bytes())).await.unwrap();
@@ -54,7 +53,7 @@ async fn read_status(stream: &mut TcpStream) -> String {
     String::from_utf8_lossy(&line[line.len() - 3..]).into_owned()
 }
 
-/// All that arrives until the node closes or resets the connection.
+/// Reads until the node closes or resets the connection.
 async fn read_until_closed(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
     let _reset = with_timeout(stream.read_to_end(&mut bytes)).await;
@@ -229,7 +228,7 @@ async fn watch_events_are_throttled_per_principal() {
     assert!(events < 8 * 64, "{events} events: it pauses for minutes after its first batch");
 }
 
-/// Without a token, so many operations queue for more than a minute.
+/// Without a token, this many operations are throttled for more than a minute.
 const OPERATIONS: usize = 16_000;
 
 fn empty_operations() -> impl Stream<Item = v1::ConnectRequest> {

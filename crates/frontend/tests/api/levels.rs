@@ -1,4 +1,4 @@
-//! Format levels as clients see them.
+//! Format levels, as seen through the API.
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
@@ -31,7 +31,7 @@ async fn higher_level_features_are_rejected_until_level_is_raised() {
     assert_eq!(code_and_reason(server.locks().acquire(delayed).await), too_low);
     assert_eq!(server.node.state().applied(), before, "nothing reached the log");
 
-    // Operations of level 1 work, also beside refused ones.
+    // Level 1 operations succeed even when sent concurrently with rejected ones.
     let (grant, lease) = server.hold("a").await;
     let exact = v1::RenewLease { lease: lease.clone(), ttl_ms: 5_000, exact_for_token: grant.token };
     let plain = v1::RenewLease { lease, ttl_ms: 0, exact_for_token: 0 };

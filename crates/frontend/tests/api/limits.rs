@@ -1,4 +1,4 @@
-//! Limits as clients and operators see them.
+//! Limits, as seen by clients and operators.
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
@@ -55,7 +55,7 @@ async fn namespace_inherits_cluster_limit_unless_overridden() {
     assert!(!get_limit(&server, "a", "leases_max").await.own);
 }
 
-/// The names and owners of what is held may be longer than the new limits.
+/// The names and owners of held locks may exceed the lowered limits.
 #[tokio::test]
 async fn lowered_limits_do_not_affect_existing_grants() {
     let server = Server::start().await;

@@ -1,4 +1,4 @@
-//! The frontend over real sockets, with the node of a cluster of one.
+//! Frontend tests over real sockets, mostly against a single-node cluster.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 mod access;

@@ -1,4 +1,4 @@
-//! `/metrics`: what it tells, and whether the documentation has all of it.
+//! The contents of `/metrics`, and their coverage in the documentation.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use crate::health::http_get;
 use crate::server::{Server, acquire, expect_granted, open_session, spawn_waiter, with_timeout};
 
-/// The value of a line that begins with this name and these labels.
+/// Returns the value of the sample with this name and these labels.
 fn sample_value(text: &str, series: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.map(|value| value.parse().unwrap())
@@ -21,7 +21,7 @@ fn sample_value(text: &str, series: &str) -> Option<f64> {
 #[tokio::test]
 async fn metrics_count_calls_by_api_and_result() {
     let server = Server::start().await;
-    // All tests of the process share the recorder, so each counts under other names.
+    // All tests in the process share the recorder, so check only that the series exist.
     server.hold("counted").await;
     let rejected = server.locks().acquire(acquire("counted", None)).await.unwrap();
     assert!(rejected.into_inner().result.is_some());
@@ -44,7 +44,7 @@ async fn metrics_report_cluster_and_lock_state() {
     server.open_session(1).await;
     let (grant, _) = server.hold("a").await;
     let waiting = spawn_waiter(&server, acquire("a", Some(30_000))).await;
-    // The frontend looks at its node now and then.
+    // The frontend polls the node's readiness only periodically.
     with_timeout(async { while !http_get(server.http, "/readyz").await.starts_with("HTTP/1.1 200") {} }).await;
     let text = http_get(server.http, "/metrics").await;
     for (series, expected) in [
@@ -79,7 +79,7 @@ async fn metrics_report_cluster_and_lock_state() {
     ] {
         assert!(sample_value(&text, series).is_some_and(|value| value > 0.0), "{series} in {text}");
     }
-    // Log time goes on while somebody waits.
+    // Log time advances while a waiter is queued.
     let has_waited = async {
         while sample_value(&http_get(server.http, "/metrics").await, "leasehold_longest_wait_seconds").unwrap() <= 0.0 {
         }
@@ -116,7 +116,7 @@ async fn legacy_metric_names_and_labels_match_the_current_ones() {
     }
 }
 
-/// A restart replays the log. What was counted before does not count again.
+/// A restart replays the log, which must not count its entries again.
 #[tokio::test]
 async fn replayed_entries_are_not_counted() {
     let server = Server::start().await;
@@ -139,7 +139,7 @@ async fn redis_command(address: SocketAddr, command: &str) -> String {
     response
 }
 
-/// The names and types in the table of the documentation.
+/// Returns the metric names and types listed in docs/reference/metrics.md.
 pub(crate) fn documented_metrics() -> BTreeSet<(String, String)> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
     let page = std::fs::read_to_string(path).unwrap();
@@ -155,7 +155,7 @@ pub(crate) fn documented_metrics() -> BTreeSet<(String, String)> {
 async fn documented_metrics_match_exported_metrics() {
     let redis_options = RedisOptions { set_without_ttl: SetWithoutTtl::Allow, ..RedisOptions::default() };
     let server = Server::start_with(FrontendOptions { redis: redis_options, ..FrontendOptions::default() }).await;
-    // Some are there only once they have counted something.
+    // Some metrics are exported only after their first increment.
     server.locks().open_session(open_session(1)).await.unwrap();
     assert!(redis_command(server.redis, "SET a me NX").await.starts_with("+OK"));
     assert!(redis_command(server.redis, "DEL a").await.starts_with("-"));

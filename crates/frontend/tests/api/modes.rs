@@ -1,4 +1,4 @@
-//! Shared and counting locks, several at once, lock-delay, deadlocks.
+//! Shared locks, permits, multi-lock acquires, lock delay and deadlocks.
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as Acquired;
@@ -162,7 +162,7 @@ async fn get_returns_holder_and_waiter_metadata() {
 #[tokio::test]
 async fn denied_try_lock_is_logged_only_on_later_attempts() {
     let server = Server::start().await;
-    // With no deadline near there are no ticks, so only calls write entries.
+    // With no deadline approaching there are no ticks, so only calls write log entries.
     let mut request = acquire("a", None);
     request.ttl_ms = 3_600_000;
     let grant = server.acquire_now(request).await;
@@ -175,11 +175,11 @@ async fn denied_try_lock_is_logged_only_on_later_attempts() {
         assert_eq!(rejected.holders[0].token, grant.token);
         expect_busy(&server, with_id.clone()).await;
     }
-    // While a lease is pending the leader writes the time, every 250 ms at most.
+    // While a lease is active, the leader appends a tick at most once every 250 ms.
     let ticks = (server.node.now().0 - since.0) / 250 + 1;
     assert!(applied() - before <= ticks, "{} entries, {ticks} of them ticks", applied() - before);
 
-    // A later attempt is remembered, so that a delayed earlier one takes no effect.
+    // A later attempt is recorded, so that a delayed earlier attempt has no effect.
     let before = applied();
     with_id.attempt = 2;
     expect_busy(&server, with_id.clone()).await;

@@ -1,4 +1,4 @@
-//! `deploy/monitoring`: its rules name only metrics and sections that exist.
+//! Checks that the rules in `deploy/monitoring` refer only to metrics and runbook sections that exist.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,14 +13,14 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(repository().join(path)).unwrap()
 }
 
-/// The words of a text that begin like a metric, without what a histogram adds to its name.
+/// Returns the metric names in a text, without the `_bucket` suffix of histograms.
 fn metrics_in(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = words.filter(|word| word.starts_with("leasehold_"));
     names.map(|name| name.strip_suffix("_bucket").unwrap_or(name).to_owned()).collect()
 }
 
-/// The links that lead to the headings of a page.
+/// Returns the anchors of a Markdown page's headings.
 fn anchors(page: &str) -> BTreeSet<String> {
     let headings = page
         .lines()

@@ -1,4 +1,4 @@
-//! A node without a majority answers before the caller's deadline, and says that nothing was done.
+//! A node without a quorum must respond before the client's deadline and report that the call had no effect.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ fn assert_no_leader<T: std::fmt::Debug>(result: Result<T, Status>) {
 #[tokio::test]
 async fn writes_and_reads_return_unavailable_before_client_deadline() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
-    // Long enough for the node's answer on a busy machine. After this time, the client library makes one up.
+    // Long enough for the node to respond on a busy machine. After this timeout, the client library generates its own
+    // error.
     let time = Duration::from_secs(3);
     let to_release = release("a", 1);
     let get = v1::GetRequest { name: "a".into(), ..Default::default() };

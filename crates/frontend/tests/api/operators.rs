@@ -1,4 +1,4 @@
-//! What takes the secret of the cluster, on a node that has one.
+//! Operations that require the cluster secret, on a node that has one.
 
 use leasehold_frontend::{FrontendOptions, RedisOptions, RedisPassword};
 use leasehold_platform::net::{Dialer, Plaintext, Security};
@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use crate::server::{Server, code_and_reason, with_timeout};
 
-/// A node with a secret and a password for Redis, and a client that has the secret, too.
+/// Starts a node with a cluster secret and a Redis password. Also returns a channel authenticated with the secret.
 async fn start(plaintext: Plaintext) -> (Server, Channel) {
     let secrets = [ClusterSecret::generate().unwrap()];
     let security = Some(Security::new(NodeTls::of_secrets(&secrets, Vec::new()).unwrap(), plaintext));
@@ -48,7 +48,7 @@ fn require(on: bool, dry_run: bool) -> Change {
     Change::Require(v1::RequireAccess { on, dry_run })
 }
 
-/// Logs in to Redis with the password of the node, and takes a lock.
+/// Authenticates with the configured Redis password and acquires a lock.
 async fn set_over_redis(server: &Server, name: &str) -> String {
     let mut stream = TcpStream::connect(server.redis).await.unwrap();
     let commands = format!("AUTH sesame\r\nSET {name} me NX PX 60000\r\nQUIT\r\n");
@@ -85,7 +85,7 @@ async fn cluster_changes_require_cluster_secret() {
     assert_eq!(code_and_reason(other), (Code::FailedPrecondition, "CALLER_CONFLICT".to_owned()));
     let revoke = Change::Revoke(v1::RevokeAccess { name: "nobody".to_owned() });
     assert_eq!(code_and_reason(change(&operator, revoke).await), (Code::NotFound, "NO_CALLER".to_owned()));
-    // The node itself refuses plaintext nowhere.
+    // The node still accepts plaintext, so tokens cannot be required.
     let rejected = change(&operator, require(true, true)).await.unwrap_err();
     assert!(rejected.message().contains("node 1"), "{rejected:?}");
     assert_eq!(code_and_reason(Err::<(), _>(rejected)), (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT".to_owned()));

@@ -1,4 +1,4 @@
-//! A node with its frontend on free ports of loopback.
+//! A test server that runs a node and its frontend on free loopback ports.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-/// Anything that a test waits for must happen within this time.
+/// Upper bound on every wait in a test.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Server {
@@ -30,7 +30,7 @@ pub(crate) struct Server {
     pub(crate) client: SocketAddr,
     pub(crate) peer: SocketAddr,
     pub(crate) http: SocketAddr,
-    /// Ports for Dapr alone.
+    /// Addresses of the dedicated Dapr listeners.
     #[allow(dead_code, reason = "for the suite of that door")]
     pub(crate) dapr: Vec<DaprAddresses>,
     #[allow(dead_code, reason = "for the suite of that door")]
@@ -40,15 +40,14 @@ pub(crate) struct Server {
     temp_dir: Arc<TempDir>,
 }
 
-/// How a server of a test is started.
 pub(crate) struct ServerConfig {
     pub(crate) options: FrontendOptions,
     pub(crate) tuning: Tuning,
     pub(crate) level_max: u32,
     pub(crate) storage: Storage,
-    /// Members beside node 1.
+    /// Cluster members other than node 1.
     pub(crate) other_peers: &'static [(u64, &'static str)],
-    /// Its data lies in `node` in this folder.
+    /// Contains the data directory, named `node`.
     pub(crate) temp_dir: Arc<TempDir>,
 }
 
@@ -66,7 +65,7 @@ impl Default for ServerConfig {
 }
 
 impl ServerConfig {
-    /// Launches it, and waits until it is ready.
+    /// Launches the server and waits until it is ready.
     pub(crate) async fn start(self) -> Server {
         let server = self.launch().await;
         eventually("ready", || server.node.readiness() == Readiness::Ready).await;
@@ -81,7 +80,7 @@ impl ServerConfig {
         self.launch_member(1, peer_listener, peers).await
     }
 
-    /// Launches one member of the cluster of `peers`.
+    /// Launches one member of the cluster defined by `peers`.
     pub(crate) async fn launch_member(
         self,
         node_id: u64,
@@ -124,7 +123,7 @@ impl ServerConfig {
 }
 
 impl Server {
-    /// A cluster of one that is ready.
+    /// Starts a single-node cluster and waits until it is ready.
     pub(crate) async fn start() -> Self {
         ServerConfig::default().start().await
     }
@@ -133,7 +132,8 @@ impl Server {
         ServerConfig { options, ..ServerConfig::default() }.start().await
     }
 
-    /// A node that waits for another one to form a cluster, in vain. It has noticed that the other one is silent.
+    /// Starts one node of a two-node cluster whose peer never starts. Returns once the node reports the peer as
+    /// unreachable.
     pub(crate) async fn start_without_quorum(options: FrontendOptions) -> Self {
         let server =
             ServerConfig { options, other_peers: &[(2, "127.0.0.1:1")], ..ServerConfig::default() }.launch().await;
@@ -146,16 +146,16 @@ impl Server {
         server
     }
 
-    /// Stops everything. Returns the data folder.
+    /// Stops the frontend and the node. Returns the temporary directory with the node's data.
     pub(crate) async fn shut_down(mut self) -> Arc<TempDir> {
         self.stop_frontend().await;
         self.node.shutdown().await;
         self.temp_dir
     }
 
-    /// Copies what is on the disk now, as after a power cut: the log is synced, and the checkpoint may be old.
+    /// Copies the data directory as a power failure would leave it. The log is synced, but the checkpoint may be stale.
     pub(crate) fn crash_image(&self) -> Arc<TempDir> {
-        // The node may rename a file while it is being copied.
+        // Retry, because the node may rename a file during the copy.
         let image = (0..100).find_map(|_| {
             let copy = tempfile::tempdir().unwrap();
             copy_dir(&self.temp_dir.path().join("node"), &copy.path().join("node")).ok().map(|()| copy)
@@ -171,7 +171,7 @@ impl Server {
         LockServiceClient::new(self.channel())
     }
 
-    /// The waiters of a lock, in the tables of this node.
+    /// Returns the number of waiters for a lock in this node's local state.
     pub(crate) fn queue_length(&self, name: &str) -> usize {
         self.node.state().waiter_count("default", name)
     }
@@ -180,18 +180,18 @@ impl Server {
         self.locks().open_session(open_session(number)).await.unwrap();
     }
 
-    /// Takes a lock at once.
+    /// Acquires a lock that must be granted immediately.
     pub(crate) async fn acquire_now(&self, request: v1::AcquireRequest) -> v1::Grant {
         expect_granted(self.locks().acquire(request).await.unwrap().into_inner()).grants[0].clone()
     }
 
-    /// One lock, as its clients see it.
+    /// Reads a lock through the gRPC API.
     pub(crate) async fn get(&self, name: &str) -> v1::LockInfo {
         let request = v1::GetRequest { name: name.into(), ..Default::default() };
         self.locks().get(request).await.unwrap().into_inner().lock.unwrap()
     }
 
-    /// Takes a lock for a minute. Returns its grant and lease.
+    /// Acquires a lock with a TTL of one minute. Returns its grant and lease.
     pub(crate) async fn hold(&self, name: &str) -> (v1::Grant, String) {
         let held = self.locks().acquire(acquire(name, None)).await.unwrap().into_inner();
         let granted = expect_granted(held);
@@ -202,7 +202,7 @@ impl Server {
         assert!(self.locks().release(release(name, token)).await.unwrap().into_inner().released);
     }
 
-    /// Changes who may do what, as somebody who has the secret of the cluster.
+    /// Applies an access change with the authority of the cluster secret.
     pub(crate) async fn change_access(&self, change: ChangeAccess) {
         let (secret, change) = (Some(Principal::Secret), Operation::ChangeAccess(change));
         let changed = self.node.submit_as(secret, change, deadline_after(TIMEOUT)).await.unwrap();
@@ -216,7 +216,7 @@ impl Server {
         self.change_access(ChangeAccess::Grant { name: name.into(), token, role, namespaces }).await;
     }
 
-    /// Stops the frontend only.
+    /// Stops the frontend and leaves the node running.
     pub(crate) async fn stop_frontend(&mut self) {
         self.stop.cancel();
         tokio::time::timeout(TIMEOUT, &mut self.frontend).await.expect("stops in time").unwrap().unwrap();
@@ -249,7 +249,7 @@ pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
 
 pub(crate) type PendingAcquire = JoinHandle<Result<v1::AcquireResponse, Status>>;
 
-/// Starts a call that waits. Returns once it is in the queue.
+/// Spawns a waiting acquire and returns once it is queued.
 pub(crate) async fn spawn_waiter(server: &Server, request: v1::AcquireRequest) -> PendingAcquire {
     let name = request.locks[0].name.clone();
     let before = server.queue_length(&name);
@@ -259,7 +259,7 @@ pub(crate) async fn spawn_waiter(server: &Server, request: v1::AcquireRequest) -
     call
 }
 
-/// Bounds a test's wait.
+/// Awaits `future`, and panics after `TIMEOUT`.
 pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future).await.expect("in time")
 }
@@ -282,7 +282,7 @@ pub(crate) fn renewal(leases: Vec<v1::RenewLease>) -> v1::RenewRequest {
     v1::RenewRequest { leases, ..Default::default() }
 }
 
-/// The id of a session of a test, text as on the wire.
+/// Returns the id of a test session in wire format.
 pub(crate) fn session_id(number: u64) -> String {
     format!("{:016x}{number:016x}", 0xC0FFEE_u64)
 }
@@ -292,7 +292,7 @@ pub(crate) fn open_session(number: u64) -> v1::OpenSessionRequest {
     v1::OpenSessionRequest { session: session_id(number), ttl_ms: 60_000, owner, ..Default::default() }
 }
 
-/// Under a session of a test, with its owner.
+/// Builds an acquire request that uses a test session and inherits its owner.
 pub(crate) fn session_acquire(session: u64, name: &str, mode: v1::Mode, wait_ms: Option<u64>) -> v1::AcquireRequest {
     v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: name.into(), mode: mode.into(), ..Default::default() }],
@@ -313,7 +313,7 @@ pub(crate) fn expect_granted(response: v1::AcquireResponse) -> v1::Granted {
     }
 }
 
-/// Code and reason of a failed call.
+/// Returns the status code and error reason of a failed call.
 pub(crate) fn code_and_reason<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
     let status = result.expect_err("the call fails");
     let info = status.get_details_error_info().unwrap_or_else(|| panic!("no ErrorInfo in {status:?}"));
@@ -321,7 +321,7 @@ pub(crate) fn code_and_reason<T: std::fmt::Debug>(result: Result<T, Status>) -> 
     (status.code(), info.reason)
 }
 
-/// The field that an INVALID_ARGUMENT names.
+/// Returns the field that an `INVALID_ARGUMENT` error reports.
 pub(crate) fn invalid_field<T: std::fmt::Debug>(result: Result<T, Status>) -> String {
     let status = result.expect_err("the call fails");
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");

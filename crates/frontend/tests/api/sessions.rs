@@ -1,4 +1,4 @@
-//! Sessions: one renewal keeps many locks, and a client finds them again after its connection broke.
+//! Sessions, which renew many locks together and survive a broken connection.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn get_session_request(session: u64) -> v1::GetSessionRequest {
     v1::GetSessionRequest { session: session_id(session), stale: false }
 }
 
-/// Waits for `name` under session 1, with a request id, so that the client can come back.
+/// Builds a waiting acquire for `name` under session 1, with a request id so that it can be retried.
 fn waiting_acquire(name: &str) -> v1::AcquireRequest {
     v1::AcquireRequest { request_id: request_id(1), ..session_acquire(1, name, EXCLUSIVE, Some(30_000)) }
 }
@@ -111,7 +111,7 @@ async fn session_expiry_ends_waits_with_expired() {
             let Some(Acquired::Ended(ended)) = response.result else { panic!("{response:?}") };
             assert_eq!(ended.reason(), v1::LossReason::Expired);
         }
-        // On a busy machine, the session may have ended before.
+        // On a busy machine, the session may expire before the request arrives.
         Err(status) => assert_eq!(code_and_reason::<()>(Err(status)), (Code::NotFound, "NO_SESSION".into())),
     }
     let gone = server.locks().get_session(get_session_request(1)).await.unwrap().into_inner();
@@ -125,8 +125,8 @@ async fn dropped_call_keeps_queue_position_for_retry() {
     let (grant, _) = server.hold("a").await;
     let call = spawn_waiter(&server, waiting_acquire("a")).await;
     call.abort();
-    // This wait is next in the queue, and its broken call is cancelled. A cancel of the first wait would have come
-    // before that.
+    // This later wait is canceled when its call is aborted. Any cancel of the first wait would have been applied before
+    // that.
     let other = spawn_waiter(&server, acquire("a", Some(30_000))).await;
     other.abort();
     eventually("the other one left", || server.queue_length("a") == 1).await;
@@ -165,7 +165,7 @@ async fn client_deadline_ends_call_but_not_session_wait() {
     request.set_timeout(Duration::from_millis(1_500));
     let status = with_timeout(server.locks().acquire(request)).await.unwrap_err();
     assert!(matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled), "{status:?}");
-    // A cancel of the first one would have come before this one's.
+    // Any cancel of the first wait would be applied before the cancel of this one.
     let other = spawn_waiter(&server, acquire("a", Some(30_000))).await;
     other.abort();
     eventually("the other one left", || server.queue_length("a") == 1).await;

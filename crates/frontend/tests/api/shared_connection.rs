@@ -1,4 +1,4 @@
-//! Many long calls on one connection, as gRPC recommends.
+//! Many long-lived calls on one shared connection, as gRPC recommends.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use crate::server::{Server, acquire, code_and_reason, eventually, release, renewal, with_timeout};
 use crate::stream::ConnectStream;
 
-/// How many waits a connection may have.
+/// The server's limit on waits per connection.
 const WAITS_MAX: usize = 1_024;
 const EXCESS_WAITS: usize = 76;
 
@@ -32,7 +32,7 @@ fn watch() -> v1::WatchRequest {
     v1::WatchRequest::default()
 }
 
-/// If a renewal stood behind the thousand calls that wait for its lock, the lock would be lost.
+/// If a renewal queued behind the thousand calls that wait for its lock, the lock would be lost.
 #[tokio::test]
 async fn holder_can_renew_and_release_at_connection_wait_limit() {
     let server = Server::start().await;
@@ -50,7 +50,7 @@ async fn holder_can_renew_and_release_at_connection_wait_limit() {
     let lease = v1::RenewLease { lease, ..Default::default() };
     let renewed = with_timeout(locks.renew(renewal(vec![lease]))).await.unwrap().into_inner();
     assert!(renewed.leases[0].alive);
-    // Watches have the same bound. What the error recommends works.
+    // Watches share the same limit. The workarounds that the error suggests must work.
     assert_eq!(
         code_and_reason(with_timeout(locks.watch(watch())).await.map(drop)),
         (Code::ResourceExhausted, "LIMIT_REACHED".into())
@@ -80,7 +80,7 @@ async fn canceled_waits_and_watches_free_connection_slots() {
         waits.iter().for_each(JoinHandle::abort);
         drop(watches);
         eventually("nobody waits", || server.queue_length("hot") == 0).await;
-        // The watches end once the node notices.
+        // The watches end only once the node detects that they were dropped.
         let again = async { while locks.watch(watch()).await.is_err() {} };
         with_timeout(again).await;
     }

@@ -1,4 +1,4 @@
-//! The client's end of a `Connect` stream.
+//! The client end of a `Connect` stream.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -24,7 +24,7 @@ impl ConnectStream {
         Self::open_on(&mut server.locks()).await
     }
 
-    /// Opens a stream on the connection of a client.
+    /// Opens a stream on an existing client's connection.
     pub(crate) async fn open_on(locks: &mut LockServiceClient<Channel>) -> Self {
         let (requests, receiver) = mpsc::channel(64);
         let responses = locks.connect(ReceiverStream::new(receiver)).await.unwrap().into_inner();
@@ -39,7 +39,8 @@ impl ConnectStream {
         self.requests.send(v1::ConnectRequest { operations }).await.unwrap();
     }
 
-    /// The next answer to one operation. Others that come before it are kept. Only watches have more than one answer.
+    /// Returns the next response to operation `id`, buffering responses to other operations. Only watches have more
+    /// than one response.
     pub(crate) async fn response(&mut self, id: u64) -> Body {
         loop {
             if let Some(body) = self.buffered.get_mut(&id).and_then(VecDeque::pop_front) {
@@ -62,7 +63,7 @@ impl ConnectStream {
         }
     }
 
-    /// The answers that came and were not read.
+    /// Returns the number of buffered responses to operation `id`.
     pub(crate) fn unread_count(&self, id: u64) -> usize {
         self.buffered.get(&id).map_or(0, VecDeque::len)
     }

@@ -1,4 +1,4 @@
-//! A cluster of three nodes, each behind a proxy on its peer port.
+//! A three-node cluster with a proxy in front of each peer port.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,13 +12,14 @@ use tokio::sync::watch;
 
 use crate::server::{Server, ServerConfig, eventually};
 
-/// What a proxy does to the connections that other nodes open to its node.
+/// The fault that a proxy injects into inbound peer connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LinkState {
     Healthy,
-    /// Requests are delayed. A follower then lags behind the outcomes of the commands that it forwards.
+    /// Requests are delayed, so a follower applies its forwarded commands only after it has received their outcomes.
     Slow,
-    /// Forwarded commands arrive, and their outcomes do not. Their connection closes when the link is healthy again.
+    /// Forwarded commands are delivered, but their outcomes are dropped. Their connection closes when the link becomes
+    /// healthy again.
     DropsOutcomes,
 }
 
@@ -48,7 +49,7 @@ impl ThreeNodeCluster {
         }
         let mut members = Vec::new();
         for (id, listener, link) in ports {
-            // A busy machine must not cause an election.
+            // Use long timeouts, so that a busy machine does not trigger an election.
             let (election_min, election_max) = (Duration::from_secs(1), Duration::from_secs(2));
             let tuning = Tuning { election_min, election_max, ..Tuning::default() };
             let setup = ServerConfig { options: options.clone(), tuning, ..ServerConfig::default() };
@@ -60,7 +61,8 @@ impl ThreeNodeCluster {
         Self { leader, follower, _other: other }
     }
 
-    /// Asserts that `calls` need no read barrier on a follower that applies each write after it has acknowledged it.
+    /// Asserts that `calls` need no read barrier on a follower that applies each write only after acknowledging it to
+    /// the client.
     pub(crate) async fn assert_no_read_barriers(&self, what: &str, calls: impl Future<Output = ()>) {
         self.follower.link.send_replace(LinkState::Slow);
         let before = self.follower.server.node.read_index_requests();
@@ -79,7 +81,7 @@ async fn proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Recei
 async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver<LinkState>) -> std::io::Result<()> {
     from.set_nodelay(true).and(to.set_nodelay(true))?;
     let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
-    // Forwarded commands have their own connection, which is recognized by the namespace in an acquire.
+    // Forwarded commands use their own connection, which is recognized by the namespace in an acquire.
     let mut forwards = false;
     loop {
         tokio::select! {

@@ -1,4 +1,4 @@
-//! The ordinary life of locks and leases, one call at a time.
+//! The basic lifecycle of locks and leases over unary calls.
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
@@ -203,7 +203,7 @@ async fn status_lists_members() {
     assert!(status.nodes[0].up && status.nodes[0].applied > 0);
 }
 
-/// The tables remember only the last loss of a lock. A client that sends its release again must hear of its own grant.
+/// A lock records only its most recent loss, but a retried release must report how its own grant ended.
 #[tokio::test]
 async fn repeated_release_returns_loss_reason_of_own_shared_grant() {
     let server = Server::start().await;
@@ -221,7 +221,7 @@ async fn repeated_release_returns_loss_reason_of_own_shared_grant() {
         let again = server.locks().release(release("a", grant.token)).await.unwrap().into_inner();
         assert_eq!((again.released, again.reason()), (false, reason));
     }
-    // Also on a stream, and for several locks.
+    // Repeat the check over a stream, with several locks.
     let mut stream = ConnectStream::open(&server).await;
     let locks = ends.map(|(grant, _)| v1::HeldLock { name: "a".into(), token: grant.token }).to_vec();
     stream.send(vec![(1, Asked::Release(v1::ReleaseRequest { locks, ..Default::default() }))]).await;
@@ -229,7 +229,7 @@ async fn repeated_release_returns_loss_reason_of_own_shared_grant() {
     assert_eq!(again.locks.iter().map(v1::ReleasedLock::reason).collect::<Vec<_>>(), ends.map(|(_, reason)| reason));
 }
 
-/// The answer to a release was lost, and so were the events of the node that is asked again.
+/// Simulates a lost release response, retried on a node that has already discarded the release event.
 #[tokio::test]
 async fn repeated_release_returns_released_after_later_grants() {
     let server = Server::start_with(FrontendOptions { watch_events_max: 1, ..FrontendOptions::default() }).await;
@@ -249,7 +249,7 @@ async fn exact_renewal_sets_requested_ttl() {
     let (grant, lease) = server.hold("a").await;
     for (ttl_ms, all_or_nothing) in [(50_000, false), (10_000, true), (20_000, false)] {
         let one = v1::RenewLease { lease: lease.clone(), ttl_ms, exact_for_token: grant.token };
-        // It may be named twice.
+        // A request may list the same lease twice.
         let request = v1::RenewRequest { leases: vec![one; 2], all_or_nothing };
         let renewed = server.locks().renew(request).await.unwrap().into_inner().leases;
         assert!(renewed.iter().all(|one| one.alive && !one.untouched && one.ttl_ms == ttl_ms), "{renewed:?}");

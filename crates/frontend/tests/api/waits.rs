@@ -1,4 +1,4 @@
-//! Calls that wait, and all the ways in which a wait ends.
+//! Waiting acquires, and every way in which a wait can end.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ async fn wait_times_out_at_log_time_deadline() {
     drop(other);
 }
 
-/// The answer to the first may have been lost. "Ended" would say that there had been a grant.
+/// The first response may have been lost. Returning `Ended` to the retry would imply that there had been a grant.
 #[tokio::test]
 async fn retry_of_timed_out_wait_reports_timeout_again() {
     let server = Server::start().await;
@@ -64,7 +64,7 @@ async fn retry_of_timed_out_wait_reports_timeout_again() {
 async fn dropped_call_leaves_queue() {
     let server = Server::start().await;
     server.hold("a").await;
-    // With an id that the node generated, and with one of the client, which might ask again.
+    // Test both a node-generated request id and a client-supplied one, which the client could retry with.
     for id in [None, request_id(1)] {
         let waiter = spawn_waiter(&server, v1::AcquireRequest { request_id: id, ..acquire("a", Some(30_000)) }).await;
         waiter.abort();
@@ -79,7 +79,7 @@ async fn client_deadline_removes_waiter_from_queue() {
     let mut request = Request::new(acquire("a", Some(30_000)));
     request.set_timeout(Duration::from_millis(500));
     let status = with_timeout(server.locks().acquire(request)).await.unwrap_err();
-    // The node's answer, or that of the client library if it was faster.
+    // The error comes from the node, or from the client library if that times out first.
     assert!(matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled), "{status:?}");
     eventually("left the queue", || server.queue_length("a") == 0).await;
 }
@@ -103,7 +103,7 @@ async fn later_attempt_supersedes_waiting_call() {
     expect_granted(with_timeout(second).await.unwrap().unwrap());
 }
 
-/// Two threads share a client instance, and leave `lowest_unanswered` out.
+/// Simulates two threads that share a client instance and omit `lowest_unanswered`.
 #[tokio::test]
 async fn concurrent_waits_of_one_client_are_independent() {
     let server = Server::start().await;
@@ -115,7 +115,7 @@ async fn concurrent_waits_of_one_client_are_independent() {
     let second = spawn_waiter(&server, wait_request(2, "b")).await;
     server.release("b", b.token).await;
     expect_granted(with_timeout(second).await.unwrap().unwrap());
-    // The first thread asks again, as for each wait of more than 30 s.
+    // The first thread resends its request, as clients do for any wait longer than 30 s.
     let mut locks = server.locks();
     let again = v1::AcquireRequest { attempt: 2, ..wait_request(1, "a") };
     let again = runtime::spawn(async move { locks.acquire(again).await.map(tonic::Response::into_inner) });
@@ -163,7 +163,7 @@ async fn shutdown_ends_calls_but_keeps_waiters_queued() {
     assert_eq!(server.queue_length("a"), 1, "the client finds its place through another node");
 }
 
-/// Otherwise its place in the queue would be granted to no client, and its client would wait behind it.
+/// Otherwise the orphaned wait would be granted the lock, and the client's retry would queue behind it.
 #[tokio::test]
 async fn shutdown_cancels_waits_with_server_generated_ids() {
     let mut server = Server::start().await;

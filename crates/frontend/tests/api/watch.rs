@@ -1,4 +1,4 @@
-//! Watches: in order, resumable, filtered, bounded.
+//! Ordering, resumption, filtering and limits of watches.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::server::{
     Server, ServerConfig, acquire, code_and_reason, session_acquire, session_id, spawn_waiter, with_timeout,
 };
 
-/// One watch, read event by event.
+/// A watch stream that is read one event at a time.
 struct Watch {
     messages: Streaming<v1::WatchResponse>,
     from: v1::Revision,
@@ -63,7 +63,7 @@ impl Watch {
         self.try_next().await.unwrap()
     }
 
-    /// Type, lock and token of the next events.
+    /// Returns the type, lock name and fencing token of the next `count` events.
     async fn read(&mut self, count: usize) -> Vec<(Type, String, u64)> {
         let mut read = Vec::new();
         for _ in 0..count {
@@ -180,7 +180,7 @@ async fn watch_resumes_from_event_or_read_revision() {
     assert_eq!(resumed.from, second.revision.unwrap());
     assert_eq!(resumed.read(2).await, [event(Type::Granted, "c", tokens[2]), event(Type::Released, "a", tokens[0])]);
 
-    // A read and a watch from its revision on miss nothing.
+    // A watch that starts at a read's revision misses no events.
     let read = server.get("b").await;
     server.release("b", tokens[1]).await;
     let then = v1::Revision { index: read.revision, ordinal: u32::MAX };
@@ -188,8 +188,7 @@ async fn watch_resumes_from_event_or_read_revision() {
     assert_eq!(following.read(1).await, [event(Type::Released, "b", tokens[1])]);
 }
 
-/// A cluster that was founded again counts its revisions from the start. The same number will mean something else
-/// there.
+/// A cluster that was bootstrapped again restarts its revisions, so an old revision would refer to a different event.
 #[tokio::test]
 async fn watch_from_future_revision_is_rejected() {
     let server = Server::start().await;
@@ -219,7 +218,7 @@ async fn watch_from_evicted_revision_returns_out_of_range() {
     assert_eq!(names, ["lock-6", "lock-7", "lock-8", "lock-9"], "nothing is missing after the oldest");
 }
 
-/// Changes a value of 4 KiB.
+/// Sets a 4 KiB value on lock `a`.
 async fn set_large_value(server: &Server, token: u64, version: u64) {
     let value = vec![b'x'; 4_096];
     let request = v1::SetValueRequest { name: "a".into(), token, version, value, ..Default::default() };
@@ -231,7 +230,7 @@ async fn slow_watcher_is_disconnected_without_affecting_others() {
     let options = FrontendOptions { watch_events_max: 64, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
     let (grant, _) = server.hold("a").await;
-    // Keep what is on the way to the client as small as possible.
+    // Use small flow control windows to minimize the data in flight.
     let narrow = Endpoint::from_shared(format!("http://{}", server.client)).unwrap();
     let narrow = narrow.initial_stream_window_size(65_535).initial_connection_window_size(65_535);
     let mut locks = v1::lock_service_client::LockServiceClient::new(narrow.connect().await.unwrap());
@@ -313,7 +312,7 @@ async fn shutdown_ends_watches() {
 
 #[tokio::test]
 async fn watch_resumes_after_crash() {
-    // No checkpoint is written. So the events are only in the log, like those of the last moments before a crash.
+    // No checkpoint is written, so the events exist only in the log, like those just before a crash.
     let tuning = Tuning { checkpoint_interval: Duration::from_secs(3_600), ..Tuning::default() };
     let server = ServerConfig { tuning: tuning.clone(), ..ServerConfig::default() }.start().await;
     let mut watch = Watch::open(&server, watch_all()).await;
@@ -339,7 +338,7 @@ async fn watch_resumes_after_crash() {
     assert_eq!(resumed.read(1).await, [event(Type::Granted, "d", grant.token)]);
 }
 
-/// The cluster is idle: whoever has the newest event missed nothing, however often the node was restarted since.
+/// In an idle cluster, a client that has the newest event has missed nothing, however often the node restarts.
 #[tokio::test]
 async fn up_to_date_watch_resumes_after_restarts() {
     let mut server = Server::start().await;

@@ -1,4 +1,4 @@
-//! Watches on a `Connect` stream, which must not hold up its other operations.
+//! Watches on a `Connect` stream, which must not block its other operations.
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
@@ -16,7 +16,7 @@ fn watch(name: &str) -> Asked {
 }
 
 impl ConnectStream {
-    /// Begins a watch, and returns once it has begun.
+    /// Starts a watch and returns its starting revision.
     async fn watch(&mut self, id: u64, name: &str) -> v1::Revision {
         self.send(vec![(id, watch(name))]).await;
         self.watch_response(id).await.from.expect("the first message tells from where on")
@@ -58,7 +58,7 @@ async fn watch_streams_events_until_stopped() {
     assert!(matches!(stream.response(9).await, Body::Get(_)));
     assert_eq!((stream.unread_count(7), stream.unread_count(8)), (0, 0), "no word of either afterwards");
 
-    // The id can be used again.
+    // The id can be reused.
     let from = stream.watch(7, "b").await;
     assert!(from.index > 0);
     let (grant, _) = server.hold("b").await;
@@ -113,7 +113,7 @@ async fn stopped_watches_discard_their_backlog() {
     for id in watches {
         stream.watch(id, "a").await;
     }
-    // More than fits on the way to the client.
+    // Produce more data than the connection can buffer.
     for version in 0..700 {
         let value = vec![b'x'; 4_096];
         let set = v1::SetValueRequest { name: "a".into(), token: grant.token, version, value, ..Default::default() };

@@ -1,4 +1,4 @@
-//! Tokens of the cluster as passwords.
+//! Access tokens used as Redis passwords.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -7,7 +7,7 @@ use leasehold_state_machine::{ChangeAccess, Role};
 
 use crate::resp::{RespClient, Value, bulk, encode_line, ok, request, start, start_and_connect};
 
-/// What lock libraries send to release, and to extend.
+/// The release and extend scripts that lock libraries typically send.
 const RELEASE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 const EXTEND: &str =
@@ -49,7 +49,7 @@ async fn token_works_as_password_for_any_user() {
     assert!(worker.call("GET a").await.error().starts_with("WRONGPASS"));
 }
 
-/// Fails in one way if the first byte of the owner is below `ARGV[1]`, and in another if it is not.
+/// A script that fails differently depending on whether the owner sorts before `ARGV[1]`, which could leak the owner.
 const PROBE: &str = "if redis.call('get', KEYS[1]) < ARGV[1] then return redis.call('set', KEYS[1], 'x', 'PX', 9) end
                      return redis.call('del', KEYS[1])";
 
@@ -105,7 +105,7 @@ async fn unauthenticated_client_cannot_run_scripts() {
 #[tokio::test]
 async fn expensive_scripts_are_throttled_but_lock_scripts_are_not() {
     const EXPENSIVE: &[u8] = b"local n = 0 for i = 1, 1000 do n = n + 1 end return n";
-    // Twice what a node runs within the deadline of a call. All arrive before the node reads the first.
+    // Twice as many scripts as a node runs within a call's deadline. All arrive before the node reads the first.
     const CLIENTS: usize = 200;
     let (server, mut holder) = start_and_connect().await;
     assert_eq!(holder.call("SET k me NX PX 600000").await, ok());

@@ -1,4 +1,4 @@
-//! The bounds of connections: how many there may be, how slow, and how they end.
+//! Connection limits, timeouts and shutdown.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn client_that_does_not_read_is_disconnected() {
     let mut client = RespClient::connect_to(&server).await;
     let echo = request(&[b"ECHO", &vec![b'x'; 100 * 1024]]);
     let flood = async {
-        // The sockets' buffers are full long before that.
+        // The socket buffers fill up long before this loop ends.
         for _ in 0..10_000 {
             client.stream.write_all(&echo).await?;
         }

@@ -1,5 +1,5 @@
-//! There is only database 0. Applications that ask for another one are separate on Redis, and must not share locks
-//! here.
+//! Only database 0 exists. Applications that select another database are isolated on Redis, so they must not share
+//! locks here.
 
 use crate::resp::{RespClient, Value, encode_line, ok, start_and_connect};
 
@@ -8,7 +8,7 @@ const WRONG_DATABASE_ERROR: &str = "ERR this connection selected database 3, but
 #[tokio::test]
 async fn lock_commands_are_rejected_after_failed_select() {
     let (server, mut client) = start_and_connect().await;
-    // ioredis sends both at once, and goes on after the error.
+    // ioredis pipelines both commands and continues after the error.
     let mut bytes = encode_line("SELECT 3");
     bytes.extend(encode_line("SET k other NX PX 60000"));
     client.send(&bytes).await;

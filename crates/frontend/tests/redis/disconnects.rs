@@ -1,4 +1,4 @@
-//! A client that goes before it has its answer does not get the lock.
+//! A client that disconnects before it receives the reply must not keep the lock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -12,15 +12,15 @@ use crate::resp::{RespClient, Value, bulk, encode_line, ok, start_and_connect};
 use crate::server::{Server, ServerConfig, acquire, eventually, with_timeout};
 use crate::slow_disk::SlowDisks;
 
-/// Keeps the node from applying while it lives, because it holds the lock on the tables. Each task that needs the
-/// tables then blocks a thread. So the tests that use this have more threads than a node has such tasks.
+/// Prevents the node from applying entries by holding the lock on its state. Every task that needs the state then
+/// blocks a thread, so tests that use this need more worker threads than a node has such tasks.
 struct ApplyBlocker {
     release: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl ApplyBlocker {
-    /// Waits until the state is `so`, and begins then.
+    /// Waits until the state satisfies `condition`, then starts blocking.
     fn block_when(node: &Node, condition: impl Fn(&StateMachine) -> bool + Send + 'static) -> Self {
         let (node, (release, released), (blocked_tx, blocked_rx)) = (node.clone(), mpsc::channel(), mpsc::channel());
         let runtime = tokio::runtime::Handle::current();
@@ -34,7 +34,8 @@ impl ApplyBlocker {
                 std::thread::yield_now();
             };
             blocked_tx.send(()).unwrap();
-            // A worker that blocks on the state may be the one that polls the sockets. A new task wakes another worker.
+            // A worker that blocks on the state may be the one that polls the sockets. Spawning a task wakes another
+            // worker.
             let is_released = |_| {
                 drop(runtime.spawn(async {}));
                 released.recv_timeout(Duration::from_millis(10)).is_ok()
@@ -51,8 +52,8 @@ impl ApplyBlocker {
     }
 }
 
-/// A server whose disk can be paused, and a connection. A pause keeps commands from being applied, while the node still
-/// answers `INFO`. [`Held`] would block that too, as soon as the applier waits for the state.
+/// Starts a server whose disk can be paused, and connects to it. A pause keeps commands from being applied while the
+/// node still replies to `INFO`. [`ApplyBlocker`] would block `INFO` too, as soon as the applier waits for the state.
 async fn start_with_slow_disk() -> (Server, RespClient, SlowDisks) {
     let disk = SlowDisks::default();
     let server = ServerConfig { storage: disk.storage_for(1), ..ServerConfig::default() }.start().await;
@@ -60,7 +61,7 @@ async fn start_with_slow_disk() -> (Server, RespClient, SlowDisks) {
     (server, client, disk)
 }
 
-/// The next token, which counts the grants so far.
+/// Acquires a lock and returns its fencing token, which reflects the number of grants so far.
 async fn next_token(server: &Server, name: &str) -> u64 {
     server.acquire_now(acquire(name, None)).await.token
 }
@@ -69,14 +70,14 @@ fn is_free(server: &Server, name: &str) -> bool {
     server.node.state().holder_summary("default", name) == HolderSummary::Free
 }
 
-/// How many commands the node has read, with this one.
+/// Returns the number of commands that the node has read, including this one.
 async fn commands_processed(client: &mut RespClient) -> u64 {
     let info = client.call("INFO stats").await.text();
     let count = info.lines().find_map(|line| line.strip_prefix("total_commands_processed:"));
     count.unwrap().parse().unwrap()
 }
 
-/// Waits until the node has read a command of another client.
+/// Waits until the node has read a command from another client.
 async fn wait_until_command_read(client: &mut RespClient, before: u64) {
     let mut own = 1;
     while commands_processed(client).await == before + own {
@@ -86,7 +87,7 @@ async fn wait_until_command_read(client: &mut RespClient, before: u64) {
     }
 }
 
-/// Sends an acquire, lets `go` end the connection before it is applied, and returns once it was applied and undone.
+/// Sends an acquire and calls `disconnect` before it is applied. Returns once the acquire has been applied and undone.
 async fn acquire_and_disconnect(
     server: &Server,
     disk: &SlowDisks,
@@ -102,7 +103,7 @@ async fn acquire_and_disconnect(
     disconnect(client);
     disk.pause([]);
     let node = server.node.clone();
-    // A grant and its cancel.
+    // Wait for the grant and its cancellation.
     eventually("granted and undone", || {
         let lost = node.state().lock("default", "k").and_then(|lock| lock.last_lost);
         lost.is_some() && is_free(server, "k")
@@ -138,12 +139,12 @@ async fn disconnect_undoes_only_unacknowledged_grants() {
     assert_eq!(server.get("told").await.holders[0].token, token);
 }
 
-/// Otherwise the lock could run out, and go to another client, before its holder hears of it.
+/// Otherwise the lock could expire and pass to another client before its holder receives the reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 16)]
 async fn grant_reply_is_flushed_while_next_command_waits() {
     let (server, mut client) = start_and_connect().await;
     for round in 0..1_000 {
-        // Two commands about one lock are never under way together.
+        // Two commands on the same lock never run concurrently.
         let both = [format!("SET k{round} me NX PX 3600000"), format!("SET k{round} me PX 7200000")];
         client.send(&both.map(|command| encode_line(&command)).concat()).await;
         let (second_waits, name) = (Arc::new(AtomicBool::new(false)), format!("k{round}"));
@@ -165,15 +166,15 @@ async fn grant_reply_is_flushed_while_next_command_waits() {
     panic!("the second one never waited");
 }
 
-/// The node reads ahead to see whether the client is still there. It must answer what it has read without waiting for
-/// more.
+/// The node reads ahead to check whether the client is still connected. It must handle the requests that it read
+/// without waiting for more input.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn command_sent_during_acquire_gets_reply_in_order() {
     let (_server, mut client) = start_and_connect().await;
     client.stream.set_nodelay(true).unwrap();
     for round in 0..300 {
         client.send(&encode_line(&format!("SET k{round} me NX PX 3600000"))).await;
-        // Sometimes the next request arrives in the middle.
+        // Vary the delay, so that the next request sometimes arrives during the acquire.
         for _ in 0..round % 60 {
             tokio::task::yield_now().await;
         }

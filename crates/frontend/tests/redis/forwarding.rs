@@ -1,4 +1,4 @@
-//! Commands through a follower.
+//! Commands sent through a follower.
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_state_machine::HolderSummary;
@@ -19,7 +19,7 @@ fn renewals(nodes: &ThreeNodeCluster, key: &str) -> u32 {
     holding.renewal_count
 }
 
-/// Runs a script whose command the leader applies, and whose outcome does not reach the follower.
+/// Runs a script whose command is applied on the leader, but whose outcome never reaches the follower.
 async fn eval_with_lost_outcome(nodes: &ThreeNodeCluster, key: &str, script: &str) -> Value {
     let mut client = RespClient::connect_to(&nodes.follower.server).await;
     assert_eq!(client.call(&format!("SET {key} me NX PX 60000")).await, ok());
@@ -36,7 +36,7 @@ async fn resent_extension_does_not_run_its_script_twice() {
     let reply = eval_with_lost_outcome(&nodes, "added", ADD_TIME).await;
     assert_eq!(renewals(&nodes, "added"), 1, "{reply:?}");
     assert!(reply.error().contains("may have been applied"), "{reply:?}");
-    // A fixed TTL can be set again, so the client sees no error.
+    // Setting a fixed TTL is safe to repeat, so the client sees no error.
     assert_eq!(eval_with_lost_outcome(&nodes, "fixed", EXTEND).await, Value::Integer(1));
 }
 

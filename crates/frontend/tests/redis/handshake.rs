@@ -1,4 +1,4 @@
-//! What clients send first: protocol, password, name.
+//! The connection handshake: protocol version, authentication and client name.
 
 use leasehold_frontend::{RedisOptions, RedisPassword};
 use leasehold_state_machine::HolderSummary;

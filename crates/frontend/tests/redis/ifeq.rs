@@ -1,4 +1,4 @@
-//! `SET … IFEQ` and `DELEX … IFEQ`: the owner extends and releases by one command, as with Redis 8.4.
+//! `SET … IFEQ` and `DELEX … IFEQ`, which let the owner extend or release with a single command, as in Redis 8.4.
 
 use crate::resp::{RespClient, Value, bulk, ok, start_and_connect};
 use crate::server::acquire;
@@ -13,7 +13,7 @@ async fn owner_can_extend_and_release_with_ifeq() {
     assert_eq!(client.call("SET k you PX 600000 IFEQ you").await, Value::Nil);
     assert_eq!(client.call("SET k you PX 600000 IFEQ you GET").await, bulk("me"));
     assert!(client.call("PTTL k").await.integer() <= 60_000);
-    // As Lettuce sends it, and as the page of the command shows it.
+    // Test both Lettuce's argument order and the one in the Redis documentation.
     assert_eq!(client.call("SET k me PX 600000 IFEQ me").await, ok());
     assert!(client.call("PTTL k").await.integer() > 300_000);
     assert_eq!(client.call("set k me ifeq me get ex 3600").await, bulk("me"));
@@ -46,7 +46,8 @@ async fn ifeq_on_shared_lock_returns_type_error() {
     assert_eq!(rejected.error(), "ERR Key should be of string type if conditions are specified");
 }
 
-/// Libraries need exactly these errors to fall back to their scripts. With others they give up, and the lock runs out.
+/// Libraries fall back to their scripts only on exactly these errors. On any other error they give up, and the lock
+/// expires.
 #[tokio::test]
 async fn unsupported_conditions_return_errors_of_older_redis() {
     let (server, mut client) = start_and_connect().await;

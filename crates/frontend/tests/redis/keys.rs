@@ -1,4 +1,4 @@
-//! Commands about keys are commands about locks.
+//! The mapping of key commands to lock operations.
 
 use leasehold_proto::v1;
 
@@ -48,7 +48,7 @@ async fn ttl_is_set_exactly_and_expires_lock() {
 async fn pttl_decreases_between_log_entries() {
     let (_server, mut client) = start_and_connect().await;
     assert_eq!(client.call("SET k me NX PX 600000").await, ok());
-    // Between two entries of an idle cluster lie 750 ms.
+    // An idle cluster appends an entry only every 750 ms.
     let mut before = client.call("PTTL k").await.integer();
     for _ in 0..100_000 {
         let left = client.call("PTTL k").await.integer();
@@ -105,7 +105,8 @@ async fn invalid_key_owner_or_ttl_is_rejected_with_limit() {
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
     client.call("SET k v NX PX 60000").await;
     assert!(client.call("SET k v XX PX 90000000").await.error().contains("ttl_ms: 90000000 is not between 100 and"));
-    // A time below the least becomes the least. ShedLock's unlock asks for the rest of its `lockAtLeastFor`.
+    // A TTL below the minimum is raised to the minimum. ShedLock's unlock sets the TTL to the remainder of its
+    // `lockAtLeastFor`.
     assert_eq!(client.call("SET k v XX PX 50").await, ok());
     let left = client.call("PTTL k").await.integer();
     assert!((-2..=100).contains(&left), "{left} ms are left");
@@ -146,7 +147,7 @@ async fn polling_a_held_lock_writes_no_log_entry() {
         assert_eq!(other.call("SET k you NX PX 60000").await, Value::Nil);
         assert_eq!(other.call("GET k").await, bulk("me"));
     }
-    // While a lease is pending the leader writes the time, every 250 ms at most.
+    // While a lease is active, the leader appends a tick at most once every 250 ms.
     let ticks = (server.node.now().0 - since.0) / 250 + 1;
     let entries = applied(&server) - before;
     assert!(entries <= ticks, "{entries} entries, {ticks} of them ticks");

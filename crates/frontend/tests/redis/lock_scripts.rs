@@ -1,4 +1,4 @@
-//! Scripts of the shapes that lock libraries send: programs of our own, over one key or several.
+//! Single-key and multi-key scripts, written for these tests and modeled on those of lock libraries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -102,7 +102,7 @@ async fn duplicate_key_refers_to_one_lock() {
     assert_eq!(released, Value::Integer(1), "the second time it was gone");
 }
 
-/// Takes and releases a lock `rounds` times, and checks that no other client holds it meanwhile.
+/// Acquires and releases a lock `rounds` times, and checks mutual exclusion.
 async fn contend(mut client: RespClient, owner: String, in_critical_section: Arc<AtomicBool>, rounds: usize) {
     for _ in 0..rounds {
         while client.call(&format!("SET contended {owner} NX PX 600000")).await != ok() {

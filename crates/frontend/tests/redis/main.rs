@@ -1,4 +1,4 @@
-//! The Redis protocol over real sockets, to the node of a cluster of one.
+//! Redis protocol tests over real sockets, mostly against a single-node cluster.
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 mod access;

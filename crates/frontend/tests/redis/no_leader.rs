@@ -1,4 +1,4 @@
-//! A node without quorum answers with an error, within a bound.
+//! A node without a quorum must return an error within a bounded time.
 
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ async fn lock_commands_return_generic_error_without_quorum() {
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "the connection lives on");
 }
 
-/// Applications share a connection. Commands that come while the first one waits for a leader must not wait as long,
-/// one after the other.
+/// Applications share a connection, so commands that arrive while the first one waits for a leader must not each wait
+/// the full timeout in turn.
 #[tokio::test]
 async fn pipelined_commands_time_out_together_without_leader() {
     let options = FrontendOptions { call_default: Duration::from_secs(2), ..FrontendOptions::default() };

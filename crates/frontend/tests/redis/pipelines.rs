@@ -1,5 +1,4 @@
-//! Many commands in one write: they share entries of the log, and to the client it is as if each had waited for the one
-//! before it.
+//! Pipelined commands share log entries, but appear to the client to run sequentially.
 
 use leasehold_state_machine::HolderSummary;
 use rand::rngs::StdRng;
@@ -10,7 +9,7 @@ use crate::server::Server;
 
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
-/// With one thread, the node does nothing else while a connection begins its commands.
+/// On a single-threaded runtime, nothing else runs while a connection starts its commands.
 #[tokio::test]
 async fn commands_on_different_locks_share_log_entries() {
     let (server, mut client) = start_and_connect().await;
@@ -25,7 +24,7 @@ async fn commands_on_different_locks_share_log_entries() {
     assert!(entries < 250, "1,000 commands took {entries} entries");
 }
 
-/// A random command about the locks of `group`. All groups get the same ones from one seed.
+/// Returns a random command on the locks of `group`. A given seed yields the same commands for every group.
 fn random_command(random: &mut StdRng, group: &str) -> Vec<u8> {
     let mut key = || format!("{group}-{}", random.random_range(0..12));
     let (one, another) = (key(), key());
@@ -76,7 +75,7 @@ async fn pipeline_replies_match_sequential_execution() {
     }
 }
 
-/// The releases that were carried out. `count` is that of all locks, which were held before.
+/// Returns the indices of the released locks among the `count` that were held in this round.
 fn released_locks(server: &Server, round: u32, count: u32) -> Vec<u32> {
     let state = server.node.state();
     (0..count)

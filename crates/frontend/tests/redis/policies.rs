@@ -1,4 +1,4 @@
-//! What Redis allows although it makes a lock unsafe: it is refused, or done and logged.
+//! Operations that Redis allows but that make a lock unsafe. Each is either rejected, or executed and logged.
 
 use std::io::Write;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +10,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::resp::{RespClient, Value, ok, start, start_and_connect};
 
-/// The log of this process.
+/// Captures the log output of this process.
 #[derive(Clone, Default)]
 struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
@@ -26,7 +26,7 @@ impl Write for LogCapture {
 }
 
 impl LogCapture {
-    /// Starts to collect the log, once.
+    /// Installs the global subscriber on first use, and returns the shared capture.
     fn install() -> Self {
         static LOG: OnceLock<LogCapture> = OnceLock::new();
         LOG.get_or_init(|| {
@@ -42,7 +42,7 @@ impl LogCapture {
         .clone()
     }
 
-    /// The audit lines about a lock.
+    /// Returns the audit log lines for a lock.
     fn audit_lines(&self, lock: &str) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.0.lock()).into_owned();
         let lock_field = format!("lock=\"{lock}\"");
@@ -126,7 +126,7 @@ async fn cap_policy_sets_ttl_of_locks_without_one() {
     assert!(log.audit_lines("ended").is_empty(), "an ordinary lock is not news");
 }
 
-/// As Laravel refreshes a lock.
+/// Modeled on Laravel's lock refresh script.
 const REFRESH: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
     if tonumber(ARGV[2]) > 0 then return redis.call('expire', KEYS[1], ARGV[2]) end
     redis.call('persist', KEYS[1])
@@ -164,7 +164,7 @@ async fn persist_sets_ttl_from_policy() {
     assert_eq!(client.call("SETEX short 60 me").await, ok());
     assert_eq!(client.call("PERSIST short").await, Value::Integer(1));
     assert!((600_000..=900_000).contains(&client.call("PTTL short").await.integer()));
-    // The cap may be less than the time left, and only the owner may shorten that.
+    // The cap may be less than the remaining TTL, which only the owner may shorten.
     assert_eq!(client.call("SETEX long 3600 me").await, ok());
     assert!(client.call("PERSIST long").await.error().contains("del-without-owner-check"));
     assert!(client.call("PTTL long").await.integer() > 3_000_000);

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use crate::server::{Server, with_timeout};
 
-/// A reply, in either protocol.
+/// A RESP2 or RESP3 reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Value {
     Nil,
@@ -52,13 +52,12 @@ impl Value {
     }
 }
 
-/// A connection.
 pub(crate) struct RespClient {
     pub(crate) stream: TcpStream,
     buffer: BytesMut,
 }
 
-/// Encodes words as a request.
+/// Encodes arguments as a RESP request.
 pub(crate) fn request(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
@@ -69,7 +68,7 @@ pub(crate) fn request(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a line of words, which have no spaces in them, as a request.
+/// Encodes a space-separated command line as a RESP request.
 pub(crate) fn encode_line(line: &str) -> Vec<u8> {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     request(&words)
@@ -88,7 +87,7 @@ impl RespClient {
         with_timeout(self.stream.write_all(bytes)).await.unwrap();
     }
 
-    /// Sends a line of words, and reads the reply.
+    /// Sends a space-separated command line and reads the reply.
     pub(crate) async fn call(&mut self, words: &str) -> Value {
         self.send(&encode_line(words)).await;
         self.reply().await
@@ -99,7 +98,7 @@ impl RespClient {
         self.reply().await
     }
 
-    /// `EVAL script n keys… args…`.
+    /// Sends `EVAL` with these keys and arguments, and reads the reply.
     pub(crate) async fn eval(&mut self, script: &str, keys: &[&str], args: &[&str]) -> Value {
         let count = keys.len().to_string();
         let mut words = vec![b"EVAL".as_slice(), script.as_bytes(), count.as_bytes()];
@@ -111,7 +110,7 @@ impl RespClient {
         with_timeout(self.read_value()).await.expect("a reply")
     }
 
-    /// Whether the server has ended the connection without a reply.
+    /// Returns whether the server closed the connection without sending more data.
     pub(crate) async fn is_closed(&mut self) -> bool {
         assert!(self.buffer.is_empty(), "unread: {:?}", self.buffer);
         let mut byte = [0];
@@ -174,12 +173,12 @@ impl RespClient {
     }
 }
 
-/// A server with these options for Redis clients.
+/// Starts a server with these Redis options.
 pub(crate) async fn start(redis: RedisOptions) -> Server {
     Server::start_with(FrontendOptions { redis, ..FrontendOptions::default() }).await
 }
 
-/// A server with the usual options, and a connection.
+/// Starts a server with default options and connects to it.
 pub(crate) async fn start_and_connect() -> (Server, RespClient) {
     let server = Server::start().await;
     let client = RespClient::connect_to(&server).await;

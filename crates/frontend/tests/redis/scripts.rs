@@ -1,4 +1,4 @@
-//! Scripts: how clients send them, how long they are kept, and which are refused.
+//! Loading, caching and rejection of scripts.
 
 use leasehold_frontend::RedisOptions;
 
@@ -16,7 +16,7 @@ async fn evalsha_returns_noscript_until_script_is_cached() {
     assert_eq!(client.call(&evalsha).await.error(), "NOSCRIPT No matching script. Please use EVAL.");
     assert_eq!(client.call(&format!("SCRIPT EXISTS {name}")).await, Value::Array(vec![Value::Integer(0)]));
     assert_eq!(client.eval(RELEASE, &["k"], &["you"]).await, Value::Integer(0));
-    // From then on it is known on every connection, in upper and lower case.
+    // The script is now cached for all connections, and its digest is case-insensitive.
     let mut other = RespClient::connect_to(&server).await;
     assert_eq!(other.call(&evalsha.replace(&name, &name.to_uppercase())).await, Value::Integer(1));
     assert_eq!(client.call("GET k").await, Value::Nil);
@@ -58,7 +58,7 @@ async fn redis_py_scripts_are_preloaded() {
         };
         assert!((expected_ms - 9_000..=expected_ms).contains(&left_ms), "{args}: {left_ms}");
     }
-    // The scripts of redis-py 8.
+    // The digests of the scripts in redis-py 8.
     let (extend, reacquire) = ("f335028e570b0f7f958d558097d9857b8dd9b09b", "86adac77e1e4eac7090cbbe12386ad98a2b4124c");
     assert_eq!(client.call(&format!("EVALSHA {extend} 1 k me 60000 1")).await, Value::Integer(1));
     assert!((51_000..=60_000).contains(&client.call("PTTL k").await.integer()));

@@ -1,4 +1,4 @@
-//! Clients find a node through Sentinel, and leave one that has lost touch with its cluster.
+//! Node discovery through Sentinel, and disconnection from a node that has lost contact with its cluster.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ async fn leaderless_node_disconnects_clients() {
     assert_eq!(rejected.error(), "ERR this node has no leader: connect to another node");
 }
 
-/// Otherwise each connection of a pool would wait in vain once more.
+/// Otherwise every pooled connection would time out a second time.
 #[tokio::test]
 async fn connection_closes_after_no_leader_timeout() {
     let options = FrontendOptions { call_default: Duration::from_millis(1_500), ..FrontendOptions::default() };

@@ -1,4 +1,4 @@
-//! Subscribers are told which locks become free.
+//! Notifications to subscribers when locks become free.
 
 use crate::resp::{RespClient, Value, bulk, ok, start_and_connect};
 use crate::server::acquire;
@@ -11,7 +11,7 @@ fn subscription_reply(word: &str, channel: Value, count: i64) -> Value {
     Value::Array(vec![bulk(word), channel, Value::Integer(count)])
 }
 
-/// As Spring's lock of the type `PUB_SUB_LOCK` releases and waits.
+/// Follows the release and wait protocol of Spring's `PUB_SUB_LOCK` lock type.
 #[tokio::test]
 async fn subscriber_is_notified_of_any_release_or_expiry() {
     let (server, mut client) = start_and_connect().await;
@@ -54,7 +54,7 @@ async fn each_subscription_is_confirmed_with_total_count() {
     assert_eq!(client.reply().await, subscription_reply("subscribe", bulk("b"), 2));
     assert_eq!(client.reply().await, subscription_reply("subscribe", bulk("a-c:a:1"), 2));
     assert_eq!(client.call("PSUBSCRIBE a*").await, subscription_reply("psubscribe", bulk("a*"), 3));
-    // In RESP2, a subscriber may send few other commands.
+    // In RESP2, a subscriber is restricted to a few commands.
     for rejected in ["GET a:1", "MULTI", "HELLO 3"] {
         let word = rejected.split(' ').next().unwrap().to_lowercase();
         let start =

@@ -1,4 +1,4 @@
-//! Transactions from `MULTI` to `EXEC` are carried out as a whole, or not at all.
+//! `MULTI`/`EXEC` transactions, which are applied completely or not at all.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ async fn transaction(client: &mut RespClient, lines: &[&str]) -> (Vec<Value>, Va
     (replies, client.reply().await)
 }
 
-/// The reply to `EXEC` where all commands were queued.
+/// Runs a transaction, asserts that all commands were queued, and returns the reply to `EXEC`.
 async fn exec(client: &mut RespClient, lines: &[&str]) -> Value {
     let (replies, executed) = transaction(client, lines).await;
     assert!(replies.iter().all(|reply| *reply == queued()), "{replies:?}");
@@ -68,7 +68,7 @@ async fn transactions_acquire_extend_and_release_locks() {
         exec(&mut client, &["DELEX k IFEQ me", "PUBLISH c m"]).await,
         Value::Array(vec![one(), Value::Integer(0)])
     );
-    // Clients took locks this way before SET had NX.
+    // Clients acquired locks this way before `SET` supported `NX`.
     assert_eq!(exec(&mut client, &["SETNX k me", "EXPIRE k 60"]).await, Value::Array(vec![one(), one()]));
     assert_eq!(server.get("k").await.holders[0].owner, "me");
 }
@@ -105,7 +105,7 @@ async fn rejected_command_aborts_transaction() {
         assert_eq!(executed.error(), ABORTED, "{rejected}");
         assert_eq!(client.call("EXISTS k").await, Value::Integer(0), "{rejected}");
     }
-    // These commands are queued, and `EXEC` tells why they are refused.
+    // These commands are queued successfully, and `EXEC` reports why they are rejected.
     for (commands, reason) in [
         (["SET k me NX PX 60000", "DEL held"], "mix"),
         (["SET k me NX PX 60000", "SET held you PX 60000"], "held by another owner"),
@@ -149,7 +149,8 @@ async fn transaction_size_is_limited() {
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()));
 }
 
-/// Libraries without scripts release like this: `WATCH`, `GET`, a comparison by the client, `MULTI`, `DEL`, `EXEC`.
+/// Libraries without scripts release by sending `WATCH` and `GET`, comparing the owner locally, and then sending
+/// `MULTI`, `DEL` and `EXEC`.
 #[tokio::test]
 async fn watch_and_get_count_as_owner_check() {
     let (server, mut client) = start_and_connect().await;
@@ -196,7 +197,7 @@ async fn change_to_watched_key_aborts_transaction_on_other_keys() {
         client.call(command).await;
         assert_eq!(exec(&mut client, &["SET k me NX PX 60000"]).await, expected, "{command}");
     }
-    // In RESP2, the null of `EXEC` is a null array.
+    // In RESP2, an aborted `EXEC` returns a null array.
     client.call("WATCH leader").await;
     other.call("DELEX leader IFEQ you").await;
     client.send(b"MULTI\r\nEXEC\r\n").await;

@@ -1,4 +1,4 @@
-//! Bytes on the wire: pipelines, half-closed sockets, and what is no request.
+//! Wire-level behavior: pipelining, half-closed sockets and malformed requests.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! `leasehold acquire`: takes locks and prints their tokens. It does not renew them.
+//! `leasehold acquire`: acquires locks and prints their tokens. It does not renew them.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -62,6 +62,7 @@ pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
             }
         }
     };
-    // A signal withdraws the request. Otherwise a later grant would have no holder, and under a session it would stay.
+    // A signal cancels the request. Otherwise a later grant would go unused, and would persist if it belongs to a
+    // session.
     cancel_on_signal(&client, !is_quiet, Box::pin(acquiring), async {}).await
 }

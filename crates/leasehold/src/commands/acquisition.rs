@@ -12,25 +12,25 @@ use super::lock_format::{grant_json, held_text, lock_mode_text};
 use super::to_millis;
 use super::wait_reporter::WaitReporter;
 
-/// What `-o json` prints. All fields are always there.
+/// The JSON output. All fields except `cycle_more` are always present.
 #[derive(Debug, Default, Serialize)]
 struct AcquisitionJson<'a> {
     acquired: bool,
-    /// The token, if one lock was asked for.
+    /// The fencing token, if exactly one lock was requested.
     token: Option<String>,
     lease: Option<&'a str>,
     ttl_ms: Option<u64>,
     grants: Vec<GrantJson<'a>>,
     /// Why the lock was not acquired: `held`, `timed_out` or `deadlock`.
     reason: Option<&'static str>,
-    /// The lock that is not free, and its holders.
+    /// The name of the lock that blocked the request. The next fields describe that lock.
     name: Option<&'a str>,
     holder: Option<HolderJson<'a>>,
     waiters: u32,
     by_self: bool,
     delay_left_ms: u64,
     cycle: Vec<DeadlockStepJson<'a>>,
-    /// How many more steps the cycle has.
+    /// The number of steps omitted from `cycle`.
     #[serde(skip_serializing_if = "is_zero")]
     cycle_more: u32,
 }
@@ -39,7 +39,8 @@ fn is_zero(more: &u32) -> bool {
     *more == 0
 }
 
-/// Prints the result and returns the exit code. `own` is the token of the grant that was to be converted.
+/// Prints the result and returns the exit code. For a conversion, `own_token` is the token of the grant being
+/// converted.
 pub(super) async fn print(
     request: WaitReporter<'_>,
     own_token: Option<u64>,
@@ -61,7 +62,7 @@ pub(super) async fn print(
     Ok(if acquired { Exit::Ok } else { Exit::NotAcquired })
 }
 
-/// The holders without the caller's own grant.
+/// Removes the grant being converted from the list of holders.
 fn without_own_grant(mut held: HeldInfo, own_token: Option<u64>) -> HeldInfo {
     if own_token.is_some() {
         held.holders.retain(|holder| Some(holder.token) != own_token);
@@ -70,7 +71,7 @@ fn without_own_grant(mut held: HeldInfo, own_token: Option<u64>) -> HeldInfo {
     held
 }
 
-/// The first of the locks that is not free now. If the cluster does not answer, that is not an error.
+/// Returns the first of `locks` that is held, has waiters or is in its lock delay. Errors from the cluster are ignored.
 pub(super) async fn first_blocking_lock(client: &Client, locks: &[LockSpec]) -> HeldInfo {
     for LockSpec { name, .. } in locks {
         if let Ok(lock) = client.get(name).await
@@ -83,7 +84,6 @@ pub(super) async fn first_blocking_lock(client: &Client, locks: &[LockSpec]) -> 
     HeldInfo { name: names.join(", "), ..HeldInfo::default() }
 }
 
-/// The holders of a lock, and the number of its waiters.
 pub(super) fn to_held_info(lock: LockInfo) -> HeldInfo {
     let delay_left = Duration::from_millis(lock.delay_left_ms);
     HeldInfo { name: lock.name, holders: lock.holders, waiters: lock.waiter_count, by_self: false, delay_left }

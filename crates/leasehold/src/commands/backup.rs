@@ -1,4 +1,4 @@
-//! `leasehold cluster backup`.
+//! `leasehold cluster backup`: backs up a running cluster or the data directory of a stopped node.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ pub(crate) struct BackupArgs {
     reach: ConnectionArgs,
 }
 
-/// Prints the text of the file.
+/// Writes the backup to stdout.
 pub(super) async fn run(args: BackupArgs) -> Result<Exit, Failure> {
     let text = match &args.data_dir {
         Some(data_dir) => backup_text_from_data_dir(data_dir)?,

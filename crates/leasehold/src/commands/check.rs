@@ -1,4 +1,4 @@
-//! `leasehold check`: asks whether a token is the current one.
+//! `leasehold check`: checks whether a fencing token is still current.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -23,7 +23,6 @@ pub(crate) struct CheckArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct CheckJson<'a> {
     current: bool,

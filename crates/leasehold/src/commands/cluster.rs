@@ -1,4 +1,4 @@
-//! `leasehold cluster …`.
+//! The `leasehold cluster` subcommands.
 
 pub(super) mod can_stop;
 mod encryption;
@@ -49,7 +49,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     if !status.trouble.is_empty() {
         output::print_notice(&format!("leasehold: {}", status.trouble));
     } else if status.leader.is_none() {
-        // The node has no leader, and gives no reason yet.
+        // The node has no leader and has not reported a reason yet.
         output::print_notice("leasehold: no leader");
     }
     if let Some(builds) = build_mismatch_text(&status.nodes) {
@@ -81,7 +81,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// What `-o json` prints.
+/// The JSON output of `cluster raise-level`.
 #[derive(Debug, Serialize)]
 struct LevelJson {
     level: u32,
@@ -112,7 +112,7 @@ pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Whether its tables are equal to those of the answering node.
+/// Describes whether the node's state matches that of the responding node.
 fn state_comparison_text(node: &NodeStatus) -> String {
     match (node.differs_at, node.agreed_at) {
         (Some(index), _) => format!("DIVERGED at {index}"),
@@ -121,7 +121,7 @@ fn state_comparison_text(node: &NodeStatus) -> String {
     }
 }
 
-/// Which nodes run which build. None if all that are up run the same one.
+/// Lists the nodes by build. Returns `None` if all nodes that are up run the same build.
 fn build_mismatch_text(nodes: &[NodeStatus]) -> Option<String> {
     let builds = group_nodes_by(nodes, |node| node.version.as_str());
     let describe = |(version, nodes): (&&str, &String)| {
@@ -131,7 +131,7 @@ fn build_mismatch_text(nodes: &[NodeStatus]) -> Option<String> {
     (builds.len() > 1).then(|| builds.iter().map(describe).collect::<Vec<_>>().join(", "))
 }
 
-/// Names the nodes that are up, by what they have in common.
+/// Groups the nodes that are up by a key, and formats each group as text such as "nodes 1, 3".
 fn group_nodes_by<'a, K: Ord>(nodes: &'a [NodeStatus], by: impl Fn(&'a NodeStatus) -> K) -> BTreeMap<K, String> {
     let mut groups: BTreeMap<K, Vec<String>> = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.up) {

@@ -1,4 +1,4 @@
-//! `leasehold convert`: changes a held lock from shared to exclusive or back.
+//! `leasehold convert`: converts a held lock between shared and exclusive mode.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -47,7 +47,7 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
         TargetMode::Exclusive => Convert::ToExclusive,
     };
     let locks = [LockSpec::exclusive(name.as_str())];
-    // The caller is one of the holders, and is served before all waiters.
+    // No owner is needed to look up a queue position, because a conversion goes ahead of all waiters.
     let reporter = WaitReporter { client: &client, locks: &locks, owner: "", is_quiet: wait.quiet };
     let converting = async {
         match reporter.report_during(client.convert_raw(&name, Token(token), to, wait.wait())).await {
@@ -58,7 +58,7 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
             }
         }
     };
-    // The lock may have been converted just before the signal. Then the user needs the new token.
+    // The lock may have been converted just before the signal, in which case the user needs the new token.
     let on_interrupt = async {
         let response = client.check_token(&name, Token(token)).await;
         let loss = response.ok().and_then(|response| response.loss);
@@ -73,11 +73,11 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
     cancel_on_signal(&client, !wait.quiet, Box::pin(converting), on_interrupt).await
 }
 
-/// The failure, with how the grant was lost if that is the reason.
+/// Converts `error` to a `Failure`. If the grant is no longer held, adds how it was lost.
 async fn explain_failure(client: &Client, name: &str, token: u64, error: Error) -> Failure {
     let not_held = matches!(error, Error::NotHeld { .. });
     let Failure { exit, message, outcome_unknown } = error.into();
-    // If the cluster does not answer, the first error stands.
+    // If this lookup fails, report only the original error.
     let lost = if not_held {
         client.check_token(name, Token(token)).await.ok().and_then(|response| response.loss)
     } else {

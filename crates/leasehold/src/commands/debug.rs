@@ -1,4 +1,4 @@
-//! `leasehold debug …`: shows the data of a node.
+//! `leasehold debug log`: inspects the data directory of a stopped node.
 
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ pub(super) fn log(args: &DebugLogArgs) -> Result<Exit, Failure> {
     }
     let mut out = BufWriter::new(io::stdout().lock());
     match dump_log(&args.data_dir, &mut out).and_then(|()| Ok(out.flush()?)) {
-        // The reader of stdout has ended, as `head` does.
+        // The reader closed the pipe, as `head` does.
         Err(DumpError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
         Err(error @ DumpError::Directory(_)) => Err(Failure::usage(error.to_string())),
         dumped => dumped.map(|()| Exit::Ok).map_err(|error| Failure::internal(error.to_string())),

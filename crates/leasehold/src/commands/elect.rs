@@ -1,4 +1,4 @@
-//! `leasehold elect NAME -- CMD`: waits to lead, runs a command while leading, and resigns.
+//! `leasehold elect NAME -- CMD`: waits to be elected, runs a command as the leader, then resigns.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(crate) struct ElectArgs {
 
 pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
     let ElectArgs { name, wait, ttl, who: holder, client, command } = args;
-    // The leader is the exclusive holder, under a session, of the lock with the election's name.
+    // An election is an exclusive lock of the same name, held under a session. Its holder is the leader.
     let job = LockedJob {
         description: format!("the leadership of {name}"),
         locks: vec![LockSpec::exclusive(name)],

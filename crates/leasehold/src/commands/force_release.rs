@@ -1,4 +1,4 @@
-//! `leasehold force-release`.
+//! `leasehold force-release`: releases a lock that another client holds.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;

@@ -1,4 +1,4 @@
-//! `leasehold get`.
+//! `leasehold get`: shows the holders and waiters of a lock.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -57,7 +57,7 @@ fn print_table(name: &str, lock: &LockInfo) {
         let Waiter { position, owner, waited_ms, left_ms, lease, actor, metadata, converts, .. } = waiter;
         let role = format!("waiter {position}");
         let mode = mode_text(waiter.mode(), waiter.permits, waiter.limit);
-        // A waiter that upgrades is shown with the token of its shared grant.
+        // A pending upgrade is shown with the token of its shared grant.
         let token = if *converts == 0 { String::new() } else { converts.to_string() };
         let (waited, left) = (format_duration_ms(*waited_ms), format_duration_ms(*left_ms));
         let (metadata, actor) = (metadata.clone(), actor.clone());

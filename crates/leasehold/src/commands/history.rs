@@ -1,4 +1,4 @@
-//! `leasehold history`.
+//! `leasehold history`: shows the recent holders of a lock, and the requests that did not acquire it.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ use leasehold_json::HistoryJson;
 
 use super::lock_format::mode_text;
 
-/// The most entries that a node returns.
+/// The maximum number of entries that a node returns.
 const LIMIT_MAX: i64 = 1_000;
 /// The end of the year 9999, the latest time that can be formatted.
 const UNIX_MS_MAX: u64 = 253_402_300_799_000;

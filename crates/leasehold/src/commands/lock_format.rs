@@ -1,10 +1,9 @@
-//! Locks as JSON and in words, the same for all verbs.
+//! Formats locks as JSON and as text, consistently across all subcommands.
 
 use leasehold_cli::output::{format_duration, format_duration_ms, printable};
 use leasehold_client::{GrantInfo, HeldInfo, Holder, LockMode, Loss, LossInfo, LossReason, Mode};
 use leasehold_json::{GrantJson, ModeJson, mode_name};
 
-/// A lock that was granted, as JSON.
 pub(super) fn grant_json(grant: &GrantInfo) -> GrantJson<'_> {
     let mode = match grant.mode {
         LockMode::Exclusive => ModeJson::new(Mode::Exclusive, 0, 0),
@@ -14,7 +13,7 @@ pub(super) fn grant_json(grant: &GrantInfo) -> GrantJson<'_> {
     GrantJson::new(&grant.name, mode, grant.token.0)
 }
 
-/// `shared`, or `permits 2/5`.
+/// Formats a mode, for example `shared` or `permits 2/5`.
 pub(super) fn mode_text(mode: Mode, permits: u32, limit: u32) -> String {
     if mode == Mode::Permits { format!("permits {permits}/{limit}") } else { mode_name(mode) }
 }
@@ -27,7 +26,7 @@ pub(super) fn lock_mode_text(mode: LockMode) -> String {
     }
 }
 
-/// How a grant was lost, in a sentence.
+/// Describes how and when the previous holder's grant ended.
 pub(super) fn loss_text(loss: &LossInfo) -> String {
     let reason = match loss.reason() {
         LossReason::Unspecified => "ended",
@@ -42,12 +41,12 @@ pub(super) fn loss_text(loss: &LossInfo) -> String {
     format!("previous holder: token {}, {reason} {} ago{note}", loss.token, format_duration_ms(loss.ago_ms))
 }
 
-/// Why this process no longer holds a lock, in the words that other verbs use.
+/// Describes why this process lost a lock.
 pub(super) fn loss_reason_text(loss: &Loss) -> String {
     printable(&loss.to_string())
 }
 
-/// The holders that are in the way, in a sentence.
+/// Describes the holders, the lock delay and the queue of a busy lock.
 pub(super) fn held_text(held: &HeldInfo) -> String {
     let name = printable(&held.name);
     let queue = match held.waiters {

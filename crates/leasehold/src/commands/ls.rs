@@ -1,4 +1,4 @@
-//! `leasehold ls`.
+//! `leasehold ls`: lists locks.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let mut printer = Printer::new(&args);
     let (mut left, mut page_token) = (args.limit.unwrap_or(usize::MAX), String::new());
-    // One page after another: a million locks need much memory, and the user sees the first ones sooner.
+    // Print page by page: buffering a million locks would take a lot of memory and delay the first output.
     loop {
         let mut page = match args.longest_wait {
             _ if args.all_namespaces => client.list_awaited_page_in_all_namespaces(&args.prefix, &page_token).await?,
@@ -59,14 +59,14 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
     }
 }
 
-/// Prints pages as one list.
+/// Prints successive pages as a single list.
 enum Printer {
     Table {
         columns: StreamingTable,
-        /// The columns of [`HEADER`] that were asked for.
+        /// Indexes into [`HEADER`] of the columns to print.
         visible_columns: Vec<usize>,
     },
-    /// Whether a lock was printed before.
+    /// The flag is set once the first lock has been printed.
     Json(bool),
 }
 
@@ -101,7 +101,7 @@ impl Printer {
             }
             Self::Json(is_continued) => is_continued,
         };
-        // All pages make one array on one line.
+        // All pages form a single JSON array on one line.
         let mut text = String::new();
         for lock in locks {
             text.push(if std::mem::replace(is_continued, true) { ',' } else { '[' });
@@ -119,7 +119,7 @@ const HEADER: [&str; 9] =
     ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT", "PRINCIPAL"];
 
 fn full_row(lock: &LockInfo) -> [String; 9] {
-    // An upgrade stands first in the queue and can be younger than the next one.
+    // The first waiter is not always the oldest, because an upgrade goes to the front of the queue.
     let longest = lock.waiters.iter().map(|waiter| waiter.waited_ms).max();
     let [name, mode, owner, token, left, waiters] = base_row(lock);
     let principals: BTreeSet<&str> = lock.holders.iter().map(|holder| &*holder.principal).collect();
@@ -152,7 +152,7 @@ fn base_row(lock: &LockInfo) -> [String; 6] {
         [first, ..] => {
             let permits_held: u32 = lock.holders.iter().map(|holder| holder.permits).sum();
             let mode = mode_text(first.mode(), permits_held, first.limit);
-            // The cluster lists only some of very many holders.
+            // The cluster truncates long lists of holders, in which case the sum is only a lower bound.
             let is_complete = lock.holders.len() == lock.holder_count as usize;
             let mode = if is_complete { mode } else { mode.replace('/', "+/") };
             [name, mode, format!("{} holders", lock.holder_count), none(), none(), waiters]

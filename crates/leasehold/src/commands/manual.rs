@@ -1,4 +1,4 @@
-//! Completions and manual pages, made from the command line itself.
+//! Generates shell completions and man pages from the CLI definition.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ pub(super) fn completions(args: &CompletionsArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// The command line without hidden verbs. Completions would offer those.
+/// Returns the CLI definition without hidden subcommands, which completions would otherwise offer.
 fn public_command() -> clap::Command {
     let full = Cli::command();
     let shown = full.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).cloned();
@@ -51,7 +51,7 @@ pub(super) fn man(args: &ManArgs) -> Result<Exit, Failure> {
         .map_err(|error| Failure::internal(format!("cannot generate the man pages: {error}")))?;
     match &args.dir {
         None => {
-            // Prints pages in order, as long as stdout has a reader.
+            // Stop early if stdout is closed.
             let _all_written = pages.iter().all(|page| output::print_bytes(&page.text));
         }
         Some(dir) => {
@@ -65,12 +65,12 @@ pub(super) fn man(args: &ManArgs) -> Result<Exit, Failure> {
 }
 
 struct ManPage {
-    /// The name of its file: `leasehold-session-open.1`.
+    /// The file name, such as `leasehold-session-open.1`.
     name: String,
     text: Vec<u8>,
 }
 
-/// Collects the page of a command and those of its verbs.
+/// Renders the page for `command` and, recursively, for its subcommands.
 fn collect_pages(command: &clap::Command, pages: &mut Vec<ManPage>) -> std::io::Result<()> {
     let title = command.get_display_name().unwrap_or(command.get_name()).to_owned();
     let mut text = Vec::new();

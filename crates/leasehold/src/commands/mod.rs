@@ -1,4 +1,5 @@
-//! The client verbs. Each connects to a cluster, does one thing, prints the result, and returns an exit code.
+//! The client subcommands. Each connects to a cluster, performs one operation, prints the result, and returns an exit
+//! code.
 
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ pub(crate) async fn run(subcommand: CliCommand) -> Result<Exit, Failure> {
 
 async fn run_with_signal_handling(subcommand: CliCommand) -> Result<Exit, Failure> {
     match subcommand {
-        // These verbs handle signals themselves, because they have something to release or to end.
+        // These subcommands handle signals themselves, because they have locks to release or processes to stop.
         CliCommand::Acquire(args) => Box::pin(acquire::run(args)).await,
         CliCommand::Convert(args) => Box::pin(convert::run(args)).await,
         CliCommand::Lock(args) => lock::run(args).await,
@@ -91,13 +92,14 @@ async fn run_with_signal_handling(subcommand: CliCommand) -> Result<Exit, Failur
         CliCommand::Demo(args) => demo::run(args).await,
         CliCommand::Bench(subcommand) => leasehold_bench::run(subcommand).await,
         subcommand => {
-            // All that these do is to print, some for ever. Others have an effect, or an exit code that is an answer.
+            // These subcommands only print, some indefinitely, so they can exit when stdout is closed. The others have
+            // side effects or a meaningful exit code.
             let is_output_only =
                 matches!(subcommand, CliCommand::Watch(_) | CliCommand::Observe(_) | CliCommand::Ls(_));
             tokio::select! {
                 biased;
                 exit = Box::pin(signals::exit_on_signal_if_init(dispatch(subcommand))) => exit,
-                // A reader that has had enough (`| head`) is no error.
+                // A closed pipe, as with `| head`, is not an error.
                 () = broken_pipe::wait_for_stdout_closed(), if is_output_only => Ok(Exit::Ok),
             }
         }
@@ -149,7 +151,7 @@ fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The reason for a sentence, such as `: lease closed`. Empty if the cluster does not remember it.
+/// Formats a loss reason as a message suffix, such as `: lease closed`. Empty if the cluster no longer has the reason.
 fn reason_suffix(reason: Option<LossReason>) -> String {
     let reason = reason.and_then(reason_name);
     reason.map_or(String::new(), |reason| format!(": {}", reason.replace('_', " ")))

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::outage_monitor::OutageMonitor;
 
-/// After so much silence the cluster is asked for its state. A leader may stay for ever.
+/// The cluster's status is checked after this long without an update. A leader may stay unchanged indefinitely.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,6 @@ pub(crate) struct ObserveArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct LeaderJson<'a> {
     name: &'a str,

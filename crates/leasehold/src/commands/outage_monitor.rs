@@ -1,5 +1,5 @@
-//! Notices when a cluster gets into trouble while a verb listens to it. Silence alone does not tell: perhaps nothing
-//! happens.
+//! Detects cluster outages while a command streams events. An idle stream alone does not indicate an outage, because
+//! there may simply be no events.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::print_notice;
 
-/// The state of a verb that listens, and of the user's knowledge.
+/// Tracks the cluster's availability as last reported to the user.
 #[derive(Debug)]
 pub(super) struct OutageMonitor {
-    /// After so much silence the cluster is asked for its state.
+    /// The cluster's status is checked after the stream has been idle for this long.
     idle_timeout: Duration,
-    /// The cluster had no trouble at the beginning.
+    /// Whether the cluster was available when the stream started.
     was_available: bool,
     outage: Option<String>,
 }
 
 impl OutageMonitor {
-    /// `idle_timeout` is how long a cluster without trouble may be silent.
+    /// `idle_timeout` is the longest expected gap between two items from a healthy cluster.
     pub(super) fn new(connection: &ConnectionArgs, idle_timeout: Duration) -> Self {
         Self { idle_timeout: idle_timeout.max(connection.timeout()), was_available: false, outage: None }
     }
 
-    /// Waits for the next item. If the cluster is in trouble at the beginning, that is an error. If it gets into
-    /// trouble later, this prints a line and goes on waiting.
+    /// Waits for the next item. Fails if the cluster is unavailable from the start. A later outage is reported on
+    /// stderr, and the wait continues.
     pub(super) async fn next<T>(&mut self, next_item: impl Future<Output = T>) -> Result<T, Failure> {
         let mut next_item = pin!(next_item);
         loop {
@@ -44,7 +44,7 @@ impl OutageMonitor {
         }
     }
 
-    /// Prints a line if the trouble has changed.
+    /// Records the current outage, and prints a message if it has changed.
     fn update_outage(&mut self, outage: Option<String>) {
         match (&self.outage, &outage) {
             (_, Some(outage)) if self.outage.as_ref() != Some(outage) => {

@@ -1,4 +1,4 @@
-//! `leasehold release`.
+//! `leasehold release`: releases locks by name and fencing token.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -24,14 +24,14 @@ pub(crate) struct ReleaseArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints for one lock.
+/// The JSON output for a single lock.
 #[derive(Debug, Serialize)]
 struct SingleReleaseJson {
     released: bool,
     reason: Option<String>,
 }
 
-/// What `-o json` prints for several locks, in an array.
+/// An element of the JSON array that is printed for several locks.
 #[derive(Debug, Serialize)]
 struct ReleasedLockJson<'a> {
     name: &'a str,
@@ -91,7 +91,7 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Reads NAME TOKEN NAME TOKEN …
+/// Parses the arguments as `NAME TOKEN` pairs.
 fn parse_lock_pairs(words: &[String]) -> Result<Vec<(String, Token)>, Failure> {
     let pair = |pair: &[String]| match pair {
         [name, token] => match token.parse() {

@@ -1,4 +1,4 @@
-//! `leasehold cluster remove`.
+//! `leasehold cluster remove`: permanently removes a node from the cluster.
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -17,7 +17,6 @@ pub(crate) struct RemoveArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct RemovedJson {
     removed: u64,

@@ -1,4 +1,4 @@
-//! `leasehold renew`.
+//! `leasehold renew`: renews a lease or a session once.
 
 use std::time::Duration;
 
@@ -26,7 +26,6 @@ pub(crate) struct RenewArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct RenewJson<'a> {
     lease: &'a str,
@@ -64,7 +63,7 @@ pub(super) async fn run(args: RenewArgs) -> Result<Exit, Failure> {
     }
 }
 
-/// The lease of the grant with this token.
+/// Looks up the lease of the grant with this token.
 async fn lease_of(client: &Client, name: &str, token: &str) -> Result<LeaseId, Failure> {
     let number: u64 = token.trim().parse().map_err(|_| {
         Failure::usage(format!("TOKEN: {token:?} is not a number: use the fencing token printed by `acquire`"))

@@ -1,4 +1,4 @@
-//! `leasehold secret`: the line that encrypts a cluster.
+//! `leasehold secret`: generates a cluster secret, or prints its CA certificate.
 
 use std::io::Read as _;
 use std::path::PathBuf;

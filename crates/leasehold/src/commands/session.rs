@@ -1,4 +1,4 @@
-//! `leasehold session …`.
+//! The `leasehold session` subcommands.
 
 use std::time::Duration;
 
@@ -68,14 +68,14 @@ pub(crate) struct SessionLsArgs {
     output: OutputArgs,
 }
 
-/// An open session, as `open` and `keep-alive` print it.
+/// The JSON output of `session open` and `session keep-alive`.
 #[derive(Debug, Serialize)]
 struct OpenSessionJson {
     session: String,
     ttl_ms: u64,
 }
 
-/// A session that is not open.
+/// The JSON output of `session get` for a session that is not open.
 #[derive(Debug, Serialize)]
 struct SessionNotOpenJson {
     session: Option<()>,
@@ -91,15 +91,15 @@ pub(super) async fn open(args: SessionOpenArgs) -> Result<Exit, Failure> {
     let left = opened.map_err(|error| {
         let in_doubt = matches!(error, Error::FateUnknown { .. });
         let failure = Failure::from(error);
-        // The session may be open. With its id the user can ask again, or close it.
+        // The session may have been opened. Include its id, so that the user can retry or close it.
         if in_doubt { Failure::new(failure.exit, format!("{} (session {id})", failure.message)) } else { failure }
     })?;
     print_open_session(id, left, output.output)?;
     Ok(Exit::Ok)
 }
 
-/// The owner without the process id. This process ends with the call, and the same command again must mean the same
-/// session.
+/// Removes the pid from the default owner. The session outlives this process, and a retry of the same command must use
+/// the same owner.
 fn strip_pid(owner: &str) -> &str {
     owner.strip_suffix(&format!(":{}", std::process::id())).unwrap_or(owner)
 }
@@ -125,7 +125,7 @@ pub(super) async fn keep_alive(args: KeepAliveArgs) -> Result<Exit, Failure> {
     }
     let session = client.attach_session(id).await?;
     print_open_session(id, session.deadline_left(), output.output)?;
-    // Another process opened it, and may keep it alive after this one has ended.
+    // Do not close the session on exit: another process opened it and may keep it alive.
     let loss = session.lost().await;
     Err(Failure::new(Exit::LockLost, format!("session {id} was lost: {}", loss_reason_text(&loss))))
 }

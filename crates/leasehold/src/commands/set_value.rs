@@ -1,4 +1,4 @@
-//! `leasehold set-value`: replaces the value that a grant shows to others.
+//! `leasehold set-value`: replaces the value published with a grant.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -28,11 +28,10 @@ pub(crate) struct SetValueArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct SetValueJson {
     set: bool,
-    /// The present version. Absent if the grant has ended.
+    /// The current version, or `None` if the grant has ended.
     version: Option<u64>,
     reason: Option<String>,
 }
@@ -42,7 +41,7 @@ pub(super) async fn run(args: SetValueArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&client).await?;
     let response = client.set_value(&name, Token(token), version, value.as_bytes()).await.map_err(|error| {
         let Failure { exit, message, outcome_unknown } = error.into();
-        // In this verb the value is not a flag.
+        // This subcommand takes the value as a positional argument, not as a flag.
         let message = message.strip_prefix("--value").map(|rest| format!("VALUE{rest}")).unwrap_or(message);
         Failure { exit, message, outcome_unknown }
     })?;

@@ -1,4 +1,4 @@
-//! `leasehold cluster transfer-leader`.
+//! `leasehold cluster transfer-leader`: transfers leadership to another node.
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -17,7 +17,6 @@ pub(crate) struct TransferLeaderArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct LeaderTransferJson {
     leader: u64,

@@ -1,4 +1,5 @@
-//! Tells the user during a wait who holds the lock, and refuses a wait that could never end.
+//! Reports who holds a lock while a request waits for it, and rejects a wait on a lock held by the enclosing `leasehold
+//! lock`.
 
 use std::time::Duration;
 
@@ -11,23 +12,23 @@ use leasehold_platform::settings;
 use super::acquisition::to_held_info;
 use super::lock_format::held_text;
 
-/// A shorter wait is not worth a message.
+/// Shorter waits are not reported.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// `leasehold lock` sets this variable for its command.
 const LEASE_VARIABLE: &str = "LEASEHOLD_LEASE";
 
-/// A request that may have to wait for locks.
+/// Reports on a request that may have to wait for locks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WaitReporter<'a> {
     pub(super) client: &'a Client,
     pub(super) locks: &'a [LockSpec],
-    /// The owner of the request, as others see it.
+    /// The request's owner name, used to find its queue position.
     pub(super) owner: &'a str,
     pub(super) is_quiet: bool,
 }
 
 impl WaitReporter<'_> {
-    /// Waits for `asking`. If that takes long, it prints who holds the lock.
+    /// Awaits `request`. If that takes longer than `REPORT_DELAY`, prints who holds the lock.
     pub(super) async fn report_during<T>(self, request: impl Future<Output = T>) -> T {
         let report = async {
             tokio::time::sleep(REPORT_DELAY).await;
@@ -47,7 +48,7 @@ impl WaitReporter<'_> {
 
     async fn describe_blocker(self) -> Option<String> {
         for lock in self.locks {
-            // If the cluster does not answer, `asking` reports the trouble.
+            // Ignore errors: the acquire request itself reports an unavailable cluster.
             let Ok(found) = self.client.get(&lock.name).await else { continue };
             let position =
                 found.waiters.iter().filter(|waiter| waiter.owner == self.owner).map(|waiter| waiter.position).max();
@@ -55,14 +56,14 @@ impl WaitReporter<'_> {
                 continue;
             }
             let position = position.map_or(String::new(), |position| format!("; position {position} in the queue"));
-            // The queue is left out, because this request is in it.
+            // Omit the waiter count, because it includes this request.
             return Some(held_text(&HeldInfo { waiters: 0, ..to_held_info(found) }) + &position);
         }
         None
     }
 
-    /// Refuses to wait for a lock of the `leasehold lock` that runs this command. That lock is released only after this
-    /// command has ended.
+    /// Fails if a requested lock is held by the `leasehold lock` that runs this command. Waiting would deadlock,
+    /// because that lock is released only after this command exits.
     pub(super) async fn check_not_held_by_parent(self) -> Result<(), Failure> {
         let Ok(Some(lease)) = settings::read_env_var(LEASE_VARIABLE) else { return Ok(()) };
         for lock in self.locks {

@@ -13,7 +13,7 @@ use super::lock_format::mode_text;
 use super::outage_monitor::OutageMonitor;
 use crate::cli::parse_session_id;
 
-/// A node without trouble sends its progress every 5 s.
+/// A healthy node sends a progress notification every 5 s.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Debug, clap::Args)]
@@ -110,7 +110,7 @@ fn print_line(item: &WatchItem, progress: bool) -> bool {
     true
 }
 
-/// A line such as `12.0  granted  orders  exclusive  token 7  by alice`, with further details of the event.
+/// Formats an event as a line such as `12.0  granted  orders  exclusive  token 7  by alice`.
 fn event_line(event: &WatchEvent) -> String {
     let revision = RevisionText(event.revision.unwrap_or_default()).to_string();
     let mut words = vec![format!("{revision:<8}"), format!("{:<14}", event_name(event.r#type()))];

@@ -1,4 +1,4 @@
-//! Addresses, as people write them: where a node listens, its peers, and the origins of web pages.
+//! Parses and validates listen addresses, peer addresses and HTTP origins.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, SocketAddrV6};
@@ -9,17 +9,16 @@ use leasehold_platform::settings;
 use super::file::File;
 use super::{ConfigError, HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, ServeArgs};
 
-/// The addresses that a node listens on.
 pub(super) struct ListenAddresses {
     pub(super) client: String,
     pub(super) peer: String,
     pub(super) http: String,
-    /// None: the Redis protocol is not served.
+    /// `None` disables the Redis listener.
     pub(super) redis: Option<String>,
 }
 
 impl ListenAddresses {
-    /// `own` is the address of this node that other ones connect to, if there are others.
+    /// `own_peer_address` is the address at which peers connect to this node, or `None` in a single-node cluster.
     pub(super) fn resolve(
         args: &mut ServeArgs,
         file: &mut File,
@@ -53,7 +52,7 @@ impl ListenAddresses {
     }
 }
 
-/// An address of this machine for a listener that may listen on every address.
+/// Replaces a wildcard host in `listen` with the loopback address.
 pub(super) fn connectable_address(listen: &str) -> String {
     match listen.rsplit_once(':') {
         Some(("0.0.0.0" | "[::]" | "", port)) => format!("127.0.0.1:{port}"),
@@ -61,8 +60,8 @@ pub(super) fn connectable_address(listen: &str) -> String {
     }
 }
 
-/// The address for clients of a node that listens on `bound`. If that is every address, it has the host that peers
-/// know.
+/// Returns the address to advertise for a listener bound to `bound`. A wildcard host is replaced by the host of
+/// `peer_address`.
 pub(crate) fn client_address(bound: SocketAddr, peer_address: &str) -> String {
     match peer_address.rsplit_once(':') {
         Some((host, _)) if bound.ip().is_unspecified() => format!("{host}:{}", bound.port()),
@@ -73,7 +72,7 @@ pub(crate) fn client_address(bound: SocketAddr, peer_address: &str) -> String {
 pub(super) fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, ConfigError> {
     let invalid = |problem: String| ConfigError::new("peers", problem);
     let text = settings::clean_list(text).map_err(|error| invalid(error.to_string()))?;
-    // No address contains these characters.
+    // Semicolons and whitespace cannot occur in an address, so accept them as separators.
     let text = text.replace(|c: char| c == ';' || c.is_whitespace(), ",");
     let mut peers = BTreeMap::new();
     for item in text.split(',').filter(|item| !item.is_empty()) {
@@ -94,7 +93,7 @@ pub(super) fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, ConfigErr
     if peers.is_empty() { Err(invalid("lists no nodes".into())) } else { Ok(peers) }
 }
 
-/// Origins as browsers send them: without a slash at the end.
+/// Parses a list of origins and normalizes them to the form that browsers send, without a trailing slash.
 pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, ConfigError> {
     let items =
         text.split([',', ';', ' ']).map(|item| settings::trim_quotes_and_whitespace(item).trim_end_matches('/'));
@@ -108,7 +107,7 @@ pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, ConfigError> {
     origins.collect()
 }
 
-/// A remark on an address that other machines cannot reach.
+/// Returns a warning if a peer address in a multi-node cluster has a wildcard host or port 0.
 pub(super) fn unreachable_peer_warning(id: u64, address: &str, count: usize) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
     let is_wildcard = matches!(host, "0.0.0.0" | "[::]");
@@ -117,7 +116,7 @@ pub(super) fn unreachable_peer_warning(id: u64, address: &str, count: usize) -> 
     })
 }
 
-/// Two listeners cannot share a port of one address.
+/// Fails if two listeners use the same port on overlapping addresses.
 fn check_port_conflicts(listeners: &[(&str, Option<&String>)]) -> Result<(), ConfigError> {
     let split = |address: &'_ String| address.rsplit_once(':').map(|(host, port)| (host.to_owned(), port.to_owned()));
     let mut seen: Vec<(&str, String, String)> = Vec::new();
@@ -138,7 +137,7 @@ fn check_port_conflicts(listeners: &[(&str, Option<&String>)]) -> Result<(), Con
     Ok(())
 }
 
-/// The address without blanks or a scheme around it, if it is one.
+/// Validates a `HOST:PORT` address and returns it without surrounding whitespace or quotes.
 pub(super) fn check_address(field: &str, address: &str) -> Result<String, ConfigError> {
     let address = settings::trim_quotes_and_whitespace(address);
     if let Some(port) = address

@@ -1,4 +1,4 @@
-//! The password for operators that come over HTTP.
+//! The console password, which authenticates operators over HTTP.
 
 use std::path::PathBuf;
 
@@ -8,11 +8,10 @@ use super::ConfigError;
 
 const PASSWORD_FIELD: &str = "console-password";
 const PASSWORD_FILE_FIELD: &str = "console-password-file";
-/// The warning about a password on the command line.
 pub(crate) const PASSWORD_FLAG_WARNING: &str = "--console-password is visible to other users of this machine in `ps`: set \
     console-password-file or LEASEHOLD_CONSOLE_PASSWORD instead";
 
-/// The password that one source of settings gives, directly or as a file.
+/// Returns the password from one configuration source, which may set it inline or in a file, but not both.
 pub(super) fn read_password(password: Option<Secret>, file: Option<PathBuf>) -> Result<Option<Secret>, ConfigError> {
     match (password, file) {
         (password, None) => Ok(password),
@@ -26,7 +25,7 @@ pub(super) fn read_password(password: Option<Secret>, file: Option<PathBuf>) -> 
     }
 }
 
-/// Refuses a password that no header can carry.
+/// Rejects a password that cannot be sent in an HTTP header.
 pub(super) fn validate_password(
     password: Option<Secret>,
     warnings: &mut Vec<String>,

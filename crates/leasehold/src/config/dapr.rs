@@ -1,4 +1,4 @@
-//! The table `[dapr]` of the config file.
+//! The `[dapr]` table of the config file.
 
 use std::path::PathBuf;
 
@@ -9,12 +9,10 @@ use serde::Deserialize;
 use super::file::clean_name;
 use super::{ConfigError, check_address};
 
-/// The name of the store that `dev` and `demo` offer.
+/// The name of the Dapr lock store that `dev` and `demo` provide.
 pub(crate) const DEMO_STORE_NAME: &str = "lockstore";
-/// The namespace of a store that names none.
 const NAMESPACE_DEFAULT: &str = "default";
 
-/// The table.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileDapr {
@@ -64,7 +62,7 @@ struct FileListener {
 }
 
 impl std::fmt::Debug for FileToken {
-    /// The token stays out of logs.
+    /// Omits the token, to keep it out of logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("FileToken").field("app_id", &self.app_id).finish_non_exhaustive()
     }
@@ -77,7 +75,7 @@ impl From<DaprOptionsError> for ConfigError {
 }
 
 impl FileDapr {
-    /// Reads the files that the table names, adds the store of `--dapr-store`, and checks the result.
+    /// Reads the token files, adds the store from `--dapr-store`, and validates the result.
     pub(super) fn resolve(self, store: Option<String>, warnings: &mut Vec<String>) -> Result<DaprOptions, ConfigError> {
         let mut stores = Vec::with_capacity(self.stores.len() + 1);
         for (i, file) in self.stores.into_iter().enumerate() {
@@ -92,7 +90,7 @@ impl FileDapr {
             cleaned_tokens.extend(cleaned);
         }
         for token in &cleaned_tokens {
-            // Another entry may give this token to another application.
+            // The cleaned token is ambiguous if another entry maps it to a different application.
             if cleaned_tokens.iter().any(|other| other.token == token.token && other.app_id != token.app_id) {
                 warnings.push(
                     "dapr.tokens: two tokens for different applications differ only in surrounding \
@@ -129,7 +127,7 @@ impl FileStore {
         Ok(DaprStore {
             name: clean("name", self.name),
             namespace: self.namespace.map_or_else(|| NAMESPACE_DEFAULT.into(), |text| clean("namespace", text)),
-            // A sidecar of Dapr keeps the blanks. If this node removed them, the two would lock different names.
+            // Do not trim: a Dapr sidecar keeps the whitespace, so the two would lock different names.
             key_prefix: self.key_prefix.map_or_else(KeyPrefix::default, KeyPrefix::from),
             app_id_from: from
                 .map_err(|problem| ConfigError::new(format!("dapr.stores[{i}].app-id-from"), problem))?
@@ -139,7 +137,8 @@ impl FileStore {
     }
 }
 
-/// A remark on a prefix that nearly is one of Dapr's keywords. As it stands it is the same text for all applications.
+/// Returns a warning if the prefix looks like a misspelled Dapr keyword. Such a prefix is treated as a literal that all
+/// applications share.
 fn key_prefix_warning(prefix: &str) -> Option<String> {
     let letters = |text: &str| text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_lowercase();
     let word = ["appid", "name", "none"].into_iter().find(|word| letters(prefix) == *word)?;
@@ -149,7 +148,7 @@ fn key_prefix_warning(prefix: &str) -> Option<String> {
 }
 
 impl FileToken {
-    /// The token as it is written, and the token without quotes or blanks if that differs.
+    /// Returns the token as written and, if it differs, the token without surrounding quotes or whitespace.
     fn resolve(self, i: usize, warnings: &mut Vec<String>) -> Result<(DaprToken, Option<DaprToken>), ConfigError> {
         let invalid = |name: &str, problem: String| ConfigError::new(format!("dapr.tokens[{i}].{name}"), problem);
         let secret = match (self.token, self.token_file) {
@@ -175,7 +174,7 @@ impl FileToken {
         let app_id = self.app_id.map(|text| clean_name(&format!("dapr.tokens[{i}].app-id"), text, warnings));
         let token = |token| DaprToken { token, app_id: app_id.clone() };
         Ok(match cleaned {
-            // A header cannot carry a token with blanks in it.
+            // A token that contains whitespace cannot be sent in a header, so only the cleaned form is usable.
             Some(cleaned) if !raw.bytes().all(|byte| byte.is_ascii_graphic()) => (token(cleaned), None),
             cleaned => (token(raw), cleaned.map(token)),
         })

@@ -1,15 +1,15 @@
-//! Finds the line of a setting in a config file, for error messages.
+//! Line numbers and hints for errors in the config file.
 
 use std::ops::Range;
 
 use leasehold_platform::settings::contains_credential;
 use toml::de::{DeTable, DeValue};
 
-/// The line of a setting such as `redis.passwords[1].user` or `listen`. A setting without a line of its own gets that
-/// of its table.
+/// Returns the line number of a setting such as `redis.passwords[1].user` or `listen`. Falls back to the line of the
+/// enclosing table if the setting is absent.
 pub(super) fn line_of_setting(text: &str, setting: &str) -> Option<usize> {
     let root = DeTable::parse(text).ok()?;
-    // These flags are keys of a table in the file.
+    // These flags correspond to keys in the `[redis]` table.
     let setting = match setting {
         "redis-listen" => "redis.listen",
         "redis-advertise" => "redis.advertise",
@@ -43,7 +43,7 @@ fn line_at_offset(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// The line of an error if no error may show it, because it may have a password, a token or a secret in it.
+/// Returns the line number of an error if that line may contain a password, token or secret, and so must not be shown.
 pub(super) fn line_with_secret(text: &str, span: Option<Range<usize>>) -> Option<usize> {
     let number = line_at_offset(text, span?.start);
     let tables = text.lines().take(number).filter(|line| line.trim_start().starts_with('['));
@@ -53,7 +53,8 @@ pub(super) fn line_with_secret(text: &str, span: Option<Range<usize>>) -> Option
     has_secret.then_some(number)
 }
 
-/// A hint at a character that looks right but is not TOML: an odd blank, or a quotation mark of a word processor.
+/// Returns a hint for a syntax error caused by unusual whitespace, a typographic quote, an invisible character or the
+/// syntax of another format.
 pub(super) fn syntax_hint(text: &str, span: Option<Range<usize>>) -> Option<String> {
     let number = line_at_offset(text, span?.start);
     let line = text.lines().nth(number - 1)?;
@@ -74,7 +75,7 @@ pub(super) fn syntax_hint(text: &str, span: Option<Range<usize>>) -> Option<Stri
     Some(format!("line {number} contains the character U+{code:04X}: {advice}"))
 }
 
-/// The TOML for a line that is written as in another format.
+/// Suggests the TOML equivalent of a line written in another config format.
 fn foreign_syntax_hint(line: &str) -> Option<String> {
     let line = line.trim();
     if line.starts_with(';') || line.starts_with("//") {
@@ -93,7 +94,8 @@ fn foreign_syntax_hint(line: &str) -> Option<String> {
         .then(|| format!("use {} = \"{value}\", with the quotes", key.trim()))
 }
 
-/// The key that was meant, if only its spelling differs. `message` is the error that lists the known keys.
+/// Suggests a known key that differs from the unknown one only in case or underscores. `message` is the serde error,
+/// which lists the known keys.
 pub(super) fn key_spelling_hint(message: &str) -> Option<String> {
     let mut quoted_keys = message.strip_prefix("unknown field ")?.split('`').skip(1).step_by(2);
     let normalized = quoted_keys.next()?.replace('_', "-").to_lowercase();

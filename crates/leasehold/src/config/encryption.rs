@@ -1,4 +1,4 @@
-//! The settings that encrypt the ports of a node.
+//! The TLS settings of a node.
 
 use std::path::{Path, PathBuf};
 
@@ -11,14 +11,14 @@ use serde::Deserialize;
 
 use super::ConfigError;
 
-/// This file in a data folder says that its node has taken only TLS from the start.
+/// A marker file in the data directory. It records that the node has accepted only TLS since its first start.
 const TLS_ONLY_MARKER_FILE: &str = "only-tls";
 
 /// Flags of `serve`. The config file has the same settings.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct EncryptionArgs {
     /// File with the cluster secret from `leasehold secret`; enables TLS on all ports. Use the same file on every node
-    // The variable may have the secret itself, which help must not show.
+    // The variable may contain the secret itself, so the help must not show its value.
     #[arg(long, env = "LEASEHOLD_SECRET_FILE", hide_env_values = true, value_name = "FILE")]
     pub(super) secret_file: Option<PathBuf>,
     /// Whether to accept connections without TLS (default: deny for a new node or one that was first started with deny,
@@ -56,8 +56,8 @@ pub(super) enum PlaintextPolicy {
 }
 
 impl EncryptionArgs {
-    /// Reads secret or certificates. `listen` has the addresses that the node listens on, and `advertised` one by which
-    /// clients are told to reach it.
+    /// Loads the cluster secret or the certificates. Returns `None` if TLS is not configured. `listen` contains the
+    /// node's listen addresses, and the host of `advertised` is added to the names in the certificate.
     pub(super) fn resolve(
         self,
         file: Self,
@@ -78,7 +78,7 @@ impl EncryptionArgs {
             ("tls-ca", self.tls_ca.or(file.tls_ca)),
         ];
         let tls = match (secret_file, certificate_files) {
-            // A client on the same machine may have the authority of the secret in a variable.
+            // Ignore `tls-ca`: its variable may be set for a client on the same machine.
             (Some(path), [(_, None), (_, None), _]) => {
                 let invalid = |reason| ConfigError::new("secret-file", format!("{} {reason}", display_path(&path)));
                 read_secrets(&path).map_err(invalid)?;
@@ -138,13 +138,13 @@ impl EncryptionArgs {
     }
 }
 
-/// Whether other machines reach one of these ports, and can use it without TLS.
+/// Returns whether any of `ports` is reachable from other machines and accepts plaintext.
 pub(super) fn is_exposed_in_plaintext(security: Option<&Security>, ports: &[&String]) -> bool {
     let allows_plaintext = security.is_none_or(|security| security.plaintext == Plaintext::Taken);
     allows_plaintext && ports.iter().any(|address| !is_loopback(address))
 }
 
-/// Notes in a new data folder that its node has refused plaintext from the start, so that it goes on to do so.
+/// Marks a new data directory as TLS-only if the node denies plaintext, so that later starts deny it by default.
 pub(crate) fn write_tls_only_marker(data_dir: &Path, security: Option<&Security>) -> std::io::Result<()> {
     let denies_plaintext = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
     if denies_plaintext && !is_data_dir(data_dir) {

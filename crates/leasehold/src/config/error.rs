@@ -1,10 +1,10 @@
-//! Why settings are refused.
+//! The error type for invalid settings.
 
 use std::fmt;
 
 use leasehold_consensus::OptionsError;
 
-/// A setting with a wrong value.
+/// An invalid setting and the reason why it was rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ConfigError {
     pub(super) field: String,

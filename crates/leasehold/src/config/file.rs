@@ -1,4 +1,4 @@
-//! The config file.
+//! Reads and parses the config file.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use super::{ConfigError, diagnostics, lenient};
 use crate::command_line::name_warning;
 use crate::logging::LogFormat;
 
-/// What it sets.
+/// The contents of the config file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct File {
@@ -60,7 +60,6 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Takes out what encrypts the ports.
     pub(super) fn take_encryption_args(&mut self) -> EncryptionArgs {
         EncryptionArgs {
             secret_file: self.secret_file.take(),
@@ -96,7 +95,7 @@ pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
     })
 }
 
-/// A name without blanks around it.
+/// Trims whitespace from a name, and adds a warning if the name looks mistyped.
 pub(super) fn clean_name(setting: &str, text: String, warnings: &mut Vec<String>) -> String {
     warnings.extend(name_warning(setting, &text));
     settings::trim_whitespace(&text).to_owned()

@@ -1,4 +1,4 @@
-//! The flags of `serve`, and the variables that stand in for them.
+//! The flags of `serve` and their environment variables.
 
 use std::path::PathBuf;
 use std::time::Duration;

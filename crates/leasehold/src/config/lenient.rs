@@ -1,4 +1,4 @@
-//! Reads values of the config file in the spellings that people and other programs use.
+//! Deserializers that accept the common spellings of config values.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,13 +10,13 @@ use toml::Value;
 
 use super::node_id::NodeIdSetting;
 
-/// The text of a value, and whether it has quotes in the file.
+/// A scalar value as text, and whether it was quoted in the file.
 struct Scalar {
     text: String,
     is_quoted: bool,
 }
 
-/// Accepts any single value. The text says what is expected.
+/// A visitor that accepts any scalar. The field describes the expected value in error messages.
 struct ScalarVisitor(&'static str);
 
 impl Visitor<'_> for ScalarVisitor {
@@ -55,17 +55,17 @@ fn parse_scalar<'de, T: FromStr, D: Deserializer<'de>>(
     text.parse().map(Some).map_err(|_| Error::custom(format!("{text:?} is not {expected}")))
 }
 
-/// A number, with or without quotes.
+/// Deserializes a number, quoted or not.
 pub(super) fn number<'de, N: FromStr, D: Deserializer<'de>>(deserializer: D) -> Result<Option<N>, D::Error> {
     parse_scalar(deserializer, "a non-negative whole number in the supported range")
 }
 
-/// The number of a node, or the word for one that follows from the name of the machine.
+/// Deserializes a node number or the keyword `hostname`.
 pub(super) fn node_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<NodeIdSetting>, D::Error> {
     parse_scalar(deserializer, "a positive whole number or \"hostname\"")
 }
 
-/// A boolean, also in the words that the flags accept.
+/// Deserializes a boolean in any spelling that the flags accept.
 pub(super) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
     let Scalar { text, .. } = deserializer.deserialize_any(ScalarVisitor("true or false"))?;
     match text.to_lowercase().as_str() {
@@ -75,18 +75,18 @@ pub(super) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
     }
 }
 
-/// A password. An error does not show it.
+/// Deserializes a password without including it in errors.
 pub(super) fn secret<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Secret>, D::Error> {
     String::deserialize(deserializer).map(|text| Some(Secret::from(text.as_str())))
 }
 
-/// One of a few words, in lower or upper case.
+/// Deserializes an enum keyword, ignoring case.
 pub(super) fn keyword<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     let text = String::deserialize(deserializer)?;
     T::deserialize(settings::trim_whitespace(&text).to_lowercase().into_deserializer()).map(Some)
 }
 
-/// A number of MiB, with or without a unit.
+/// Deserializes a size as a number of MiB. The unit suffix is optional.
 pub(super) fn mib<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     let Scalar { text, .. } = deserializer.deserialize_any(ScalarVisitor("a number of MiB"))?;
     let digits = text.trim_end_matches(|c: char| c.is_alphabetic());
@@ -98,7 +98,7 @@ pub(super) fn mib<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u
     };
     let number = digits.trim_end().replace('_', "");
     let whole = number.parse::<u64>().ok().and_then(|number| number.checked_mul(multiplier?));
-    // 0.5 GiB is a whole number of MiB.
+    // Accept a fraction if it is a whole number of MiB, such as 0.5 GiB.
     let fractional =
         || number.parse::<f64>().ok().zip(multiplier).map(|(number, multiplier)| number * multiplier as f64);
     let whole = whole
@@ -108,7 +108,7 @@ pub(super) fn mib<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u
     })
 }
 
-/// A span of time. It must be text, because a number has no unit.
+/// Deserializes a duration. It must be a string, because a bare number has no unit.
 pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let Scalar { text, is_quoted } = deserializer.deserialize_any(ScalarVisitor("a duration such as \"100ms\""))?;
     if is_quoted {
@@ -120,7 +120,8 @@ pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
     }
 }
 
-/// Peers as `"1=HOST:PORT,2=HOST:PORT"`, as a list of such parts, or as a table from id to address.
+/// Deserializes the peers from `"1=HOST:PORT,2=HOST:PORT"`, an array of such items, or a table that maps ids to
+/// addresses.
 pub(super) fn peers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let parts: Option<Vec<String>> = match Value::deserialize(deserializer)? {

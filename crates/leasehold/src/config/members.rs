@@ -1,4 +1,4 @@
-//! Which node this is, where its data are, and which others there are.
+//! Resolves the node number, the data directory and the list of peers.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,9 +16,9 @@ use crate::command_line::SettingSources;
 pub(super) struct MemberSettings {
     pub(super) node_id: u64,
     pub(super) data_dir: PathBuf,
-    /// All of them, with their addresses for peers.
+    /// The peer addresses of all members, including this node.
     pub(super) peers: BTreeMap<u64, String>,
-    /// Nothing names this node or others, so it is a cluster of its own.
+    /// Neither `node-id` nor `peers` is set, so the node forms a single-node cluster.
     pub(super) is_standalone: bool,
 }
 
@@ -71,7 +71,6 @@ fn missing_data_dir_error() -> ConfigError {
     ConfigError::new("data-dir", problem)
 }
 
-/// An error that names all settings that are missing.
 fn missing_settings_error(required: [(&str, bool); 3]) -> ConfigError {
     let mut missing = required.iter().filter(|(_, is_set)| !is_set).map(|(name, _)| *name);
     let first = missing.next().unwrap_or("peers");
@@ -80,8 +79,9 @@ fn missing_settings_error(required: [(&str, bool); 3]) -> ConfigError {
     ConfigError::new(first, format!("required for a cluster member{others}"))
 }
 
-/// The data folder, after quotes were removed from its variable. `as_typed` is the variable's own text. If the node
-/// already has data in a folder of that name, it stays the folder: another one would be empty.
+/// Validates the data directory. `path` is the cleaned value, and `raw_path` is the unmodified value of the environment
+/// variable. If `raw_path` already contains the node's data, it takes precedence, so that the node does not start with
+/// an empty directory.
 fn resolve_data_dir(
     path: PathBuf,
     raw_path: Option<&Path>,
@@ -103,7 +103,7 @@ fn resolve_data_dir(
             Ok(path)
         }
         Err(path_error) => {
-            // Between double quotes, TOML reads \n and \t as a line end and a tab.
+            // Inside double quotes, TOML turns backslash escapes into control characters such as newline and tab.
             let has_control_character = path.to_str().is_some_and(|text| text.contains(char::is_control));
             let advice = if has_control_character {
                 ". If the path has a backslash inside double quotes, use single quotes instead"

@@ -1,16 +1,14 @@
-//! The number of a node, as settings give it: itself, or by the name of the machine.
+//! The `node-id` setting: a node number, given explicitly or derived from the hostname.
 
 use std::str::FromStr;
 
-/// The word for a number that follows from the name of the machine.
 const HOSTNAME_KEYWORD: &str = "hostname";
 
-/// What `node-id` says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeIdSetting {
     Number(u64),
-    /// The number behind the last dash of the machine's name, plus 1. So all pods of a StatefulSet, which counts from
-    /// 0, have the same settings.
+    /// The number after the last dash in the hostname, plus 1. This lets all pods of a StatefulSet, whose ordinals
+    /// start at 0, share one configuration.
     Hostname,
 }
 
@@ -26,12 +24,12 @@ impl FromStr for NodeIdSetting {
 }
 
 impl NodeIdSetting {
-    /// The number, on a machine with this name.
+    /// Returns the node number for a machine with the given hostname.
     pub(super) fn resolve(self, hostname: &str) -> Result<u64, String> {
         if let Self::Number(number) = self {
             return Ok(number);
         }
-        // Some machines have their domain in their name.
+        // The hostname may be fully qualified.
         let name = hostname.trim().split('.').next().unwrap_or_default();
         let ordinal = name.rsplit_once('-').and_then(|(_, ordinal)| ordinal.parse::<u64>().ok());
         ordinal.and_then(|ordinal| ordinal.checked_add(1)).ok_or_else(|| {
@@ -43,7 +41,7 @@ impl NodeIdSetting {
     }
 }
 
-/// The name of this machine or container. Empty if the kernel does not tell it.
+/// Returns the hostname of this machine or container, or an empty string if it cannot be read.
 pub(super) fn hostname() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }

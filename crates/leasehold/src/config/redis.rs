@@ -1,4 +1,4 @@
-//! The table `[redis]` of the config file.
+//! The `[redis]` table of the config file.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::file::clean_name;
 use super::{ConfigError, lenient};
 
-/// The table. Durations are text: "1h".
+/// The keys of the `[redis]` table. Durations are strings, such as "1h".
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileRedis {
@@ -51,7 +51,7 @@ struct FilePassword {
 
 impl std::fmt::Debug for FilePassword {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The password stays out of logs.
+        // Keep the password out of logs.
         f.debug_struct("FilePassword").field("user", &self.user).finish_non_exhaustive()
     }
 }
@@ -128,7 +128,7 @@ impl FileRedis {
     }
 }
 
-/// All passwords as they are written, then those that mean another text.
+/// Returns all passwords as written, followed by their cleaned forms where those differ.
 fn resolve_passwords(
     entries: Vec<FilePassword>,
     warnings: &mut Vec<String>,
@@ -141,7 +141,7 @@ fn resolve_passwords(
     }
     for password in &cleaned_passwords {
         let same = |other: &&RedisPassword| (&other.user, &other.password) == (&password.user, &password.password);
-        // Another entry may give this password another namespace.
+        // The cleaned password is ambiguous if another entry maps it to a different namespace.
         if cleaned_passwords.iter().filter(same).any(|other| other.namespace != password.namespace) {
             warnings.push(
                 "redis.passwords: two passwords for different namespaces differ only in surrounding \
@@ -156,7 +156,7 @@ fn resolve_passwords(
 }
 
 impl FilePassword {
-    /// The password as it is written, and the password without quotes or blanks if that differs.
+    /// Returns the password as written and, if it differs, the password without surrounding quotes or whitespace.
     fn resolve(self, i: usize, warnings: &mut Vec<String>) -> Result<(RedisPassword, Option<String>), ConfigError> {
         let entry = format!("redis.passwords[{i}]");
         let secret = match (self.password, self.password_file) {

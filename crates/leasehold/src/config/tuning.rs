@@ -7,12 +7,12 @@ use serde::Deserialize;
 
 use super::{ConfigError, lenient};
 
-/// The log needs room for a few of its files.
+/// The log needs room for a few segments.
 const LOG_MIB_MIN: u64 = 64;
-/// A node takes about this much memory with some thousands of locks.
+/// Roughly the memory that a node uses with a few thousand locks.
 const MEMORY_MIB_MIN: u64 = 128;
 
-/// Its keys. Durations are text: "50ms".
+/// The keys of the `[tuning]` table. Durations are strings, such as "50ms".
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileTuning {
@@ -52,7 +52,7 @@ pub(super) struct FileTuning {
 }
 
 impl FileTuning {
-    /// The memory that the node may take, in bytes.
+    /// Returns the configured memory limit in bytes.
     pub(super) fn memory_max(&self) -> Result<Option<u64>, ConfigError> {
         match self.memory_mib {
             Some(mib) if mib < MEMORY_MIB_MIN => {

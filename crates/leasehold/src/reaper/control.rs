@@ -1,11 +1,12 @@
-//! The messages between `leasehold lock` and its reaper: lines of text over two pipes.
+//! The line-based protocol between `leasehold lock` and its reaper, over two pipes.
 //!
-//! `leasehold lock` makes both pipes and keeps both ends of each. The reaper opens the ends that it needs under
-//! `/proc/PID/fd`, or asks for them ([`super::hand_over`]). So no process inherits a pipe, in particular not the
-//! command, and no `unsafe` code is needed to pass descriptors on. When `leasehold lock` ends in any way, the pipe of
-//! orders ends, too.
+//! `leasehold lock` creates both pipes and keeps both ends of each. The reaper opens its ends through `/proc/PID/fd`,
+//! or receives them over a socket ([`super::hand_over`]). As a result, no process inherits a pipe, least of all the
+//! command, and passing the descriptors needs no `unsafe` code. However `leasehold lock` exits, the instruction pipe is
+//! closed.
 //!
-//! A third pipe carries the connection settings once. They contain credentials, which must not be on a command line.
+//! A third pipe carries the connection settings once. They contain credentials, which must not appear on a command
+//! line.
 
 use std::fmt;
 use std::fs::File;
@@ -24,29 +25,29 @@ use tokio::net::unix::pipe;
 
 use super::{PROC_SELF_EXE, pipe_transfer};
 
-/// An order to the reaper.
+/// A message from `leasehold lock` to the reaper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Instruction {
-    /// The lease lasts until then. No process of the command may be left at that moment.
+    /// Updates the lease deadline. All of the command's processes must have exited by then.
     Deadline(Moment),
-    /// Pass this signal on to the command's process group.
+    /// Forwards this signal to the command's process group.
     Signal(Signal),
-    /// End all processes: TERM now, KILL after this time.
+    /// Terminates all processes: SIGTERM now, and SIGKILL after this delay.
     Terminate(Duration),
 }
 
-/// A report of the reaper.
+/// A message from the reaper to `leasehold lock`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Report {
-    /// The command runs, in a process group of this number.
+    /// The command has started, in the process group with this id.
     Started(Pid),
     /// The command was stopped by this signal.
     Stopped(Signal),
-    /// The lease is about to end, so the reaper ends all processes.
+    /// The lease is about to expire, so the reaper is terminating all processes.
     Expiring,
-    /// The command has ended with this exit code.
+    /// The command exited with this code.
     Exited(u8),
-    /// This signal has ended the command.
+    /// The command was killed by this signal.
     Killed(Signal),
 }
 
@@ -102,7 +103,7 @@ impl FromStr for Report {
     }
 }
 
-/// A line that is not a message.
+/// The error for a line that is not a valid message.
 #[derive(Debug)]
 pub(crate) struct MalformedMessage(String);
 
@@ -123,13 +124,12 @@ fn signal_from_number(number: u64) -> Option<Signal> {
     i32::try_from(number).ok().and_then(Signal::from_named_raw)
 }
 
-/// A moment in a form that other processes understand: nanoseconds of `CLOCK_BOOTTIME`, which is the same for all
-/// processes of a machine.
+/// Converts a moment to nanoseconds of `CLOCK_BOOTTIME`, which all processes on a machine share.
 pub(crate) fn moment_to_nanos(moment: Moment) -> u64 {
     u64::try_from(moment.since(boot_moment()).as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The moment that another process sent.
+/// The inverse of `moment_to_nanos`.
 pub(crate) fn moment_from_nanos(nanos: u64) -> Moment {
     boot_moment().after(Duration::from_nanos(nanos))
 }
@@ -144,7 +144,6 @@ fn boot_moment() -> Moment {
     Clock::new(Arc::new(ZeroTimeSource)).now()
 }
 
-/// The receiving end.
 #[derive(Debug)]
 pub(crate) struct MessageReceiver {
     lines: Lines<BufReader<pipe::Receiver>>,
@@ -155,43 +154,41 @@ impl MessageReceiver {
         Self { lines: BufReader::new(pipe).lines() }
     }
 
-    /// Receives the next message. It is `None` when the other side has ended or sends something else. Dropping the
-    /// future loses no message.
+    /// Receives the next message. Returns `None` if the other side has closed the pipe or sent a malformed line. This
+    /// method is cancel safe.
     pub(crate) async fn next<T: FromStr>(&mut self) -> Option<T> {
         let line = self.lines.next_line().await.ok()??;
         line.parse().ok()
     }
 }
 
-/// The sending end.
 #[derive(Debug)]
 pub(crate) struct MessageSender(File);
 
 impl MessageSender {
-    /// Writes to `pipe` never wait.
+    /// Puts `pipe` in non-blocking mode.
     fn new(pipe: OwnedFd) -> io::Result<Self> {
         let flags = fcntl_getfl(&pipe)?;
         fcntl_setfl(&pipe, flags | OFlags::NONBLOCK)?;
         Ok(Self(pipe.into()))
     }
 
-    /// Sends a message. A line always fits into a pipe at once. If the pipe is full or has no reader, the message is
-    /// lost; nothing that must happen depends on a message.
+    /// Sends a message. A line is short enough to be written atomically. If the pipe is full or has no reader, the
+    /// message is dropped: correctness never depends on its delivery.
     pub(crate) fn send(&self, message: &impl fmt::Display) {
         let _ = (&self.0).write(format!("{message}\n").as_bytes());
     }
 }
 
-/// The ends of `leasehold lock`, and those that the reaper must open.
+/// The pipes between `leasehold lock` and the reaper, as held by `leasehold lock`.
 #[derive(Debug)]
 pub(crate) struct ControlChannel {
     pub(crate) instructions: MessageSender,
     pub(crate) reports: MessageReceiver,
-    /// The ends that the reaper opens for itself.
     pub(crate) reaper_ends: ReaperEnds,
 }
 
-/// They stay open until the reaper has opened them.
+/// The reaper's ends of the pipes. They must stay open until the reaper has opened its own copies.
 #[derive(Debug)]
 pub(crate) struct ReaperEnds {
     instructions: io::PipeReader,
@@ -200,9 +197,10 @@ pub(crate) struct ReaperEnds {
 }
 
 impl ReaperEnds {
-    /// What the reaper finds them by: files, or a name to ask for all of them.
+    /// Returns the reaper's `--pipe` arguments: three `/proc` paths, or the name of a socket from which to receive the
+    /// pipes.
     pub(crate) fn locations(&self) -> io::Result<Vec<String>> {
-        // The kernel hides these files if it runs a program that its user may not read.
+        // The kernel denies access to these `/proc` files if the user cannot read the executable.
         if File::open(PROC_SELF_EXE).is_ok() {
             let fds = [self.instructions.as_raw_fd(), self.reports.as_raw_fd(), self.connection.as_raw_fd()];
             return Ok(fds.map(|number| format!("/proc/{}/fd/{number}", std::process::id())).into());
@@ -215,7 +213,7 @@ impl ReaperEnds {
     }
 }
 
-/// Opens what [`ReaperEnds::places`] named. Also returns the serialized connection settings.
+/// Opens the pipes named by [`ReaperEnds::places`]. Also returns the serialized connection settings.
 pub(crate) fn open(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
     let [instructions, reports, connection] = match locations {
         [instructions, reports, connection] => {

@@ -1,4 +1,4 @@
-//! Finds all descendants of this process in `/proc`, whatever sessions or process groups they have made.
+//! Finds and signals all descendants of this process through `/proc`, regardless of their session or process group.
 
 use std::fs;
 use std::io;
@@ -11,20 +11,19 @@ use rustix::process::{
 };
 use tokio::time::sleep;
 
-/// The first pause between two rounds of killing.
+/// The initial delay between two rounds of SIGKILL.
 const KILL_BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// The longest pause, after many rounds.
 const KILL_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// A process. A later one with the same number is not equal to it.
+/// A process, identified by pid and start time so that a reused pid does not compare equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
-    /// Its start time, in the kernel's own unit.
+    /// In clock ticks since boot.
     start_time: u64,
 }
 
-/// The descendants of this process, parents before children. The list is empty if `/proc` cannot be read.
+/// Returns the descendants of this process, parents before children. The list is empty if `/proc` cannot be read.
 pub(crate) fn list() -> Vec<Process> {
     let mut found = Vec::new();
     let mut rest = all_processes().unwrap_or_default();
@@ -38,7 +37,7 @@ pub(crate) fn list() -> Vec<Process> {
     found
 }
 
-/// All processes of the machine, with their parents.
+/// Returns all processes on the machine, each with its parent's pid.
 fn all_processes() -> io::Result<Vec<(Process, Pid)>> {
     let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     Ok(pids.filter_map(Pid::from_raw).filter_map(read_stat).collect())
@@ -50,12 +49,13 @@ fn read_stat(pid: Pid) -> Option<(Process, Pid)> {
     Some((Process { pid, start_time }, parent))
 }
 
-/// The parent of a process. None for the first process, and without `/proc`.
+/// Returns the parent of a process, or `None` for the init process or if `/proc` is unavailable.
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
     read_stat(pid).map(|(_, parent)| parent)
 }
 
-/// Parent and start time from `/proc/PID/stat`. The command's name in it may contain any character.
+/// Parses the parent pid and the start time from `/proc/PID/stat`. The command name in that file may contain any
+/// character.
 fn parse_stat(stat: &str) -> Option<(Pid, u64)> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace();
@@ -65,21 +65,20 @@ fn parse_stat(stat: &str) -> Option<(Pid, u64)> {
 }
 
 impl Process {
-    /// Name and number, for people.
+    /// Returns the process name and pid, for messages.
     pub(crate) fn display_name(self) -> String {
         let pid = self.pid.as_raw_nonzero();
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
         format!("{} ({pid})", printable(name.trim_end()))
     }
 
-    /// Signals this process, but never a later one with the same number. Signalling a process that has ended does
-    /// nothing.
+    /// Signals this process, but never a later one that reuses its pid. Does nothing if the process has exited.
     pub(crate) fn signal(self, signal: Signal) -> Result<(), Errno> {
         let ignore_exited = |errno| if errno == Errno::SRCH { Ok(()) } else { Err(errno) };
         let process = match pidfd_open(self.pid, PidfdFlags::empty()) {
             Ok(process) => Some(process),
-            // Linux before 5.3 and some containers have no pidfds. Then only the number can be used, at once after it
-            // was checked.
+            // Linux before 5.3 and some containers lack pidfds. Fall back to signaling the pid immediately after
+            // checking it.
             Err(Errno::NOSYS | Errno::PERM) => None,
             Err(errno) => return ignore_exited(errno),
         };
@@ -94,33 +93,32 @@ impl Process {
     }
 }
 
-/// Sends TERM to all descendants, and CONT so that stopped ones see it.
+/// Sends SIGTERM to all descendants, followed by SIGCONT so that stopped ones can handle it.
 pub(crate) fn send_sigterm_to_all() {
     for process in list() {
         for signal in [Signal::TERM, Signal::CONT] {
-            // Killing tells which processes may not be signalled.
+            // Permission errors are reported later, when SIGKILL fails too.
             let _ = process.signal(signal);
         }
     }
 }
 
-/// Kills all present descendants. Returns those that it may not kill.
+/// Sends SIGKILL to all current descendants. Returns the pids of those that could not be signaled.
 pub(crate) fn send_sigkill_to_all() -> Vec<Pid> {
     let failed_pid = |process: Process| process.signal(Signal::KILL).err().map(|_| process.pid);
     list().into_iter().filter_map(failed_pid).collect()
 }
 
-/// The next change of a child.
 pub(crate) enum ReapOutcome {
-    /// This child has ended or was stopped.
+    /// This child has exited or stopped.
     Child(Pid, WaitStatus),
-    /// There are children, and none of them has changed.
+    /// Children exist, but none has changed state.
     Unchanged,
-    /// There are no children. In a subreaper there are no descendants either.
+    /// No children remain. For a subreaper, this means that no descendants remain either.
     NoChildren,
 }
 
-/// Asks the kernel for one child that has ended or was stopped.
+/// Polls for one child that has exited or stopped, without blocking.
 pub(crate) fn reap() -> ReapOutcome {
     match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
         Ok(Some((pid, status))) => ReapOutcome::Child(pid, status),
@@ -129,7 +127,8 @@ pub(crate) fn reap() -> ReapOutcome {
     }
 }
 
-/// Kills until no descendant is left, for at most `bound`. Returns whether none is left. Only a subreaper may call it.
+/// Kills and reaps descendants until none is left or `time_limit` elapses. Returns whether none is left. The calling
+/// process must be a subreaper.
 pub(crate) async fn kill_until_none_left(time_limit: Duration) -> bool {
     let mut backoff = KillBackoff::new();
     let killing = async {
@@ -148,7 +147,7 @@ pub(crate) async fn kill_until_none_left(time_limit: Duration) -> bool {
     tokio::time::timeout(time_limit, killing).await.is_ok()
 }
 
-/// The pauses between rounds of killing. They begin short, to find processes that were forked meanwhile, and grow for
+/// Exponential backoff between rounds of SIGKILL. The delay starts short to catch newly forked processes, and grows for
 /// processes that do not die.
 #[derive(Debug)]
 pub(crate) struct KillBackoff(Duration);

@@ -1,4 +1,4 @@
-//! Messages that bring open descriptors with them, over Unix sockets that need no folder.
+//! Passes file descriptors over abstract Unix sockets, which need no file system.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -13,26 +13,25 @@ use rustix::net::{
     recvmsg, sendmsg,
 };
 
-/// The kernel takes no more with one message.
+/// The kernel's limit per message (`SCM_MAX_FD`).
 const DESCRIPTORS_MAX: usize = 253;
 
-/// An address that no other process has. Others can see it once a socket has it.
+/// Returns a new random abstract socket name and its address. The name is visible to other processes once it is bound.
 pub(crate) fn new_abstract_address(purpose: &str) -> io::Result<(String, SocketAddr)> {
     let name = format!("leasehold-{purpose}-{}", SessionId::random());
     let address = SocketAddr::from_abstract_name(&name)?;
     Ok((name, address))
 }
 
-/// A message that was received.
 #[derive(Debug)]
 pub(crate) struct ReceivedMessage {
     pub(crate) length: usize,
     pub(crate) descriptors: Vec<OwnedFd>,
-    /// Who sent it, if the socket was set to ask.
+    /// The sender's credentials, if `SO_PASSCRED` is set on the socket.
     pub(crate) sender: Option<UCred>,
 }
 
-/// Sends `text` and `descriptors` in one message.
+/// Sends `payload` and `descriptors` in one message.
 pub(crate) fn send(socket: impl AsFd, payload: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -43,7 +42,7 @@ pub(crate) fn send(socket: impl AsFd, payload: &[u8], descriptors: &[BorrowedFd<
     Ok(())
 }
 
-/// Receives a message into `text`. No program that is started later inherits the descriptors.
+/// Receives a message into `payload`. The received descriptors are close-on-exec.
 pub(crate) fn receive(socket: impl AsFd, payload: &mut [u8]) -> io::Result<ReceivedMessage> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX), ScmCredentials(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -1,6 +1,6 @@
-//! The foreground process group of the terminal.
+//! Changes the terminal's foreground process group.
 //!
-//! Only this module uses nix, to block a signal in a thread. rustix has no safe call for that.
+//! This module uses nix to block a signal in one thread, because rustix has no safe API for that.
 
 use std::fs::File;
 
@@ -8,15 +8,15 @@ use nix::sys::signal::{SIGTTOU, SigSet};
 use rustix::process::Pid;
 use rustix::termios::{OptionalActions, Termios, tcsetattr, tcsetpgrp};
 
-/// The controlling terminal of this process.
+/// Opens the controlling terminal of this process, if it has one.
 pub(crate) fn controlling_terminal() -> Option<File> {
     File::options().read(true).write(true).open("/dev/tty").ok()
 }
 
-/// Makes `group` the foreground group of the terminal, also from the background, and applies the terminal settings.
+/// Makes `group` the terminal's foreground process group and applies `settings`. Works from the background too.
 ///
-/// The kernel stops a background process that does this, unless the calling thread blocks the signal. So a thread of
-/// its own does it, and no later child inherits the blocked signal.
+/// The kernel stops a background process that does this unless the calling thread blocks SIGTTOU. A temporary thread is
+/// used so that later children do not inherit the blocked signal.
 pub(crate) fn make_foreground(terminal: &File, group: Pid, settings: Option<&Termios>) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -25,7 +25,7 @@ pub(crate) fn make_foreground(terminal: &File, group: Pid, settings: Option<&Ter
             if signals.thread_block().is_err() {
                 return;
             }
-            // This fails if the terminal was hung up, and then has no effect.
+            // This fails harmlessly if the terminal has been hung up.
             let _ = tcsetpgrp(terminal, group);
             if let Some(settings) = settings {
                 let _ = tcsetattr(terminal, OptionalActions::Now, settings);

@@ -1,8 +1,8 @@
-//! `leasehold launch`: prepares its own process, then becomes the command.
+//! `leasehold launch`: prepares its own process, then execs the command.
 //!
-//! It asks the kernel to kill it when the reaper dies, in case all processes of Leasehold are killed at once. If the
-//! command is to have the terminal, it makes its process group the foreground group first. The command may read from
-//! the terminal, or look at it, as its first act.
+//! It sets a parent-death signal, so that the command dies even if all Leasehold processes are killed at the same time.
+//! If the command should have the terminal, its process group is moved to the foreground before the exec, because the
+//! command may access the terminal immediately.
 
 use std::convert::Infallible;
 use std::ffi::{CString, OsString};
@@ -19,9 +19,9 @@ use rustix::termios::tcgetpgrp;
 use super::foreground::{controlling_terminal, make_foreground};
 use super::{ReaperArgs, current_exe, report_exec_failure};
 
-/// Variables of systemd that name the process which they are for.
+/// systemd variables that hold the pid of the process they are meant for.
 const SYSTEMD_PID_VARIABLES: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD_EXEC_PID"];
-/// Another name of the process in `LISTEN_PID`, which is not needed.
+/// A second identifier for the process in `LISTEN_PID`. It is not required, so it is removed rather than rewritten.
 const LISTEN_PIDFDID_VARIABLE: &str = "LISTEN_PIDFDID";
 
 /// Arguments of the hidden verb `launch`. Only the reaper uses it.
@@ -45,7 +45,7 @@ pub(crate) struct LaunchArgs {
 }
 
 impl LaunchArgs {
-    /// The command line of `launch`.
+    /// Builds the command that runs `leasehold launch`.
     pub(super) fn command(args: &ReaperArgs) -> Command {
         let mut launch = Command::new(current_exe());
         launch.arg0("leasehold").args(["launch", "--parent", &std::process::id().to_string()]);
@@ -61,10 +61,10 @@ impl LaunchArgs {
     }
 }
 
-/// Prepares this process and runs the command in it.
+/// Prepares this process and execs the command. Returns only on failure.
 pub(crate) fn run(args: &LaunchArgs) -> ExitCode {
     let Some(program) = args.command.first() else { return Exit::Usage.into() };
-    // This setting lasts beyond `exec`, except for a program that runs as another user. Some containers refuse it.
+    // This setting survives `exec`, except into a program that runs as another user. Some containers do not permit it.
     let _best_effort = set_parent_process_death_signal(Some(Signal::KILL));
     if getppid() != Pid::from_raw(args.parent) {
         return Exit::Internal.into();
@@ -80,7 +80,8 @@ pub(crate) fn run(args: &LaunchArgs) -> ExitCode {
     Exit::Code(report_exec_failure(program, &error)).into()
 }
 
-/// A variable for the command. What was for the process `main` is for this one, which is the command soon.
+/// Adapts an environment variable for the command. A systemd variable that holds `wrapper_pid` is changed to the pid of
+/// this process, which the command keeps after the exec. Returns `None` to drop the variable.
 fn rewrite_pid_variable(wrapper_pid: i32, (name, value): (OsString, OsString)) -> Option<(OsString, OsString)> {
     if name == LISTEN_PIDFDID_VARIABLE {
         return None;
@@ -96,7 +97,7 @@ fn exec_command(
 ) -> io::Result<Infallible> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     if !without_sigpipe {
-        // This takes SIGPIPE back, which the runtime of Rust has set this process to ignore.
+        // `Command::exec` restores the default action for SIGPIPE, which the Rust runtime ignores.
         return Err(Command::new(program).args(arguments).env_clear().envs(environment).exec());
     }
     let text = |text: OsString| CString::new(text.into_vec()).map_err(io::Error::from);

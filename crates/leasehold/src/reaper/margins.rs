@@ -1,8 +1,8 @@
-//! How long before the end of its lease a command is ended.
+//! Determines how long before the lease expires the command is signaled.
 
 use std::time::Duration;
 
-/// How much of a lease is left when the command gets TERM, and when it gets KILL.
+/// The time remaining on the lease when the command receives SIGTERM and SIGKILL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SignalMargins {
     pub(crate) term: Duration,
@@ -10,8 +10,8 @@ pub(crate) struct SignalMargins {
 }
 
 impl SignalMargins {
-    /// TERM comes with a sixth of the ttl left, at least a second and at most a third of the ttl. So much is left only
-    /// when renewals have failed for a while, not when one is merely due.
+    /// SIGTERM is sent with a sixth of the TTL remaining, but at least one second and at most a third of the TTL. The
+    /// lease runs that low only if renewals have been failing for a while, not when one is merely due.
     pub(crate) fn from_ttl(ttl: Duration) -> Self {
         let term = (ttl / 6).max(Duration::from_secs(1)).min(ttl / 3);
         Self { term, kill: (term / 4).min(Duration::from_millis(500)) }

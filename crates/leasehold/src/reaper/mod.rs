@@ -1,10 +1,9 @@
-//! The reaper: a process between `leasehold lock` and its command.
+//! The reaper: a supervisor process between `leasehold lock` and its command.
 //!
-//! It starts the command, and ends it with all its descendants, whatever sessions and process groups they have made.
-//! Orphans among them become children of the reaper, because it is a child subreaper. The reaper knows the end of the
-//! lease itself, so the command ends in time even if `leasehold lock` is stopped or gets no processor. It also notices
-//! the death of `leasehold lock`, by the end of a pipe and a parent-death signal. The reaper ends when no descendant is
-//! left.
+//! The reaper starts the command and terminates it together with all its descendants, regardless of their session or
+//! process group. As a child subreaper, it adopts any orphans among them. It tracks the lease deadline itself, so the
+//! command is terminated in time even if `leasehold lock` is stopped or starved of CPU. It detects the death of
+//! `leasehold lock` through EOF on a pipe and a parent-death signal. The reaper exits once no descendant is left.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -41,20 +40,20 @@ pub(crate) use launch::{LaunchArgs, run as launch};
 pub(crate) use margins::SignalMargins;
 use release::release_locks;
 
-/// The binary of this process, even if its file has been replaced.
+/// Refers to the running executable, even if the file on disk has been replaced.
 const PROC_SELF_EXE: &str = "/proc/self/exe";
-/// Set by `startup.c`, in this process alone.
+/// Set by `startup.c`, only within this process, if SIGPIPE was ignored at startup.
 const SIGPIPE_VARIABLE: &str = "LEASEHOLD_IGNORES_SIGPIPE";
-/// How long processes that the command left behind may run on. The last process of a pipeline may still write its
-/// output.
+/// The delay between the command's exit and SIGTERM to the processes that it left behind. The last process of a
+/// pipeline may still be writing its output.
 const LEFTOVER_TERM_DELAY: Duration = Duration::from_millis(200);
-/// How long such processes may take to end after TERM.
+/// The delay between SIGTERM and SIGKILL for leftover processes.
 const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(1);
-/// So many processes that a command left behind are named.
+/// The maximum number of leftover processes listed in the warning.
 const LEFTOVERS_REPORTED_MAX: usize = 5;
-/// The longest time for one timer. Timers stand still while the machine is suspended, leases do not.
+/// The maximum length of a single sleep. Timers do not advance while the machine is suspended, but leases do expire.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// After so many rounds of killing, the processes that are left are named.
+/// The number of SIGKILL rounds after which processes that cannot be killed are reported.
 const KILL_ROUNDS_BEFORE_WARNING: u32 = 20;
 
 /// Arguments of the hidden verb `reaper`. Only `leasehold lock` uses it.
@@ -87,7 +86,7 @@ pub(crate) struct ReaperArgs {
 }
 
 impl ReaperArgs {
-    /// The command line of `reaper`.
+    /// Builds the command that runs `leasehold reaper`.
     pub(crate) fn command(
         reaper_ends: &control::ReaperEnds,
         deadline: Moment,
@@ -108,8 +107,8 @@ impl ReaperArgs {
         if std::env::var_os(SIGPIPE_VARIABLE).is_some() {
             reaper.arg("--without-sigpipe");
         }
-        // A process group of its own. Signals to the group of `leasehold lock` reach the command only if that passes
-        // them on.
+        // Use a new process group, so that signals to the group of `leasehold lock` reach the command only if they are
+        // forwarded.
         reaper.arg("--").args(command).process_group(0);
         Ok(reaper)
     }
@@ -117,11 +116,12 @@ impl ReaperArgs {
 
 fn current_exe() -> PathBuf {
     let link = PathBuf::from(PROC_SELF_EXE);
-    // Without `/proc` the kernel still tells what it was asked to run.
+    // Without `/proc`, fall back to the path that was passed to `execve`.
     if link.exists() { link } else { OsStr::from_bytes(linux_execfn().to_bytes()).into() }
 }
 
-/// Runs the reaper on the main thread. Its children get the parent-death signal when the thread that started them ends.
+/// Runs the reaper on the main thread, because its children receive the parent-death signal when the thread that
+/// spawned them exits.
 pub(crate) fn run(args: ReaperArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     report(match runtime {
@@ -134,13 +134,13 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     let failed = |resource: &str, error: std::io::Error| {
         Failure::internal(format!("the reaper cannot set up its {resource}: {error}"))
     };
-    // `systemctl stop` and similar tools signal the reaper, too. It ignores that, so that the command gets its time to
-    // end.
+    // `systemctl stop` and similar tools signal the reaper too. Ignore these signals so that the command has time to
+    // shut down.
     let _ignored_signals = (Signals::listen_for_termination()?, Signals::listen_for_forwarded()?);
-    // This signal tells of changes of children and of the death of the parent.
+    // SIGCHLD reports both state changes of children and, as the parent-death signal, the death of the parent.
     let mut child_signals = signal(SignalKind::child()).map_err(|error| failed("signals", error))?;
-    // Some containers refuse these. Then the pipe of orders tells of that death, and processes that leave the group of
-    // the command may outlive it.
+    // Some containers do not permit these calls. The instruction pipe then still reveals the parent's death, but
+    // processes that leave the command's group may outlive the command.
     let _best_effort = (set_parent_process_death_signal(Some(Signal::CHILD)), set_child_subreaper(Some(getpid())));
     let (mut instructions, reports, connection) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
@@ -148,7 +148,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
         return Err(Failure::internal("`leasehold reaper` is internal: only `leasehold lock` can start it"));
     }
     let started = spawn_command(&args);
-    // The pipes at both ends of the command are its own: when it closes them, they end.
+    // Leave the command as the only holder of its stdin and stdout, so that closing them takes effect.
     release_standard_streams();
     let command = match started {
         Ok(command) => command,
@@ -184,24 +184,24 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Starts the command in a process group of its own. If that fails, it prints why and returns the exit code that shells
-/// use.
+/// Starts the command in a new process group. On failure, prints the reason and returns the exit code that a shell
+/// would use.
 fn spawn_command(args: &ReaperArgs) -> Result<Pid, u8> {
     let Some(program) = args.command.first() else { return Err(127) };
-    // The reaper waits for it together with all other children.
+    // The `Child` can be dropped: the reaper waits for the command along with all its other children.
     let started = LaunchArgs::command(args).process_group(0).spawn();
     started.map(|child| Pid::from_child(&child)).map_err(|error| report_exec_failure(program, &error))
 }
 
-/// Lets go of standard input and output, which this process does not use. Otherwise the other processes of a pipeline
-/// would wait for this one when the command has closed them.
+/// Redirects stdin and stdout, which this process does not use, to `/dev/null`. Otherwise the other processes in a
+/// pipeline would keep waiting after the command has closed them.
 pub(crate) fn release_standard_streams() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _released = (dup2_stdin(&null), dup2_stdout(&null));
     }
 }
 
-/// Prints why a program cannot be run, and returns the exit code that shells use.
+/// Prints why a program cannot be run, and returns the exit code that a shell would use.
 fn report_exec_failure(program: &OsStr, error: &std::io::Error) -> u8 {
     let is_shell_line = program.to_str().is_some_and(|text| text.contains(' ') && !text.contains('/'));
     let advice = if is_shell_line { ". To run a shell command line, use: sh -c 'LINE'" } else { "" };
@@ -210,7 +210,7 @@ fn report_exec_failure(program: &OsStr, error: &std::io::Error) -> u8 {
 }
 
 struct Reaper {
-    /// The command, which is also its process group.
+    /// The command's pid, which is also its process group id.
     command: Pid,
     has_exited: bool,
     deadline: Moment,
@@ -222,9 +222,9 @@ struct Reaper {
 
 enum Phase {
     Running,
-    /// The command has ended. At this moment the processes that it left behind get TERM.
+    /// The command has exited. Any leftover processes receive SIGTERM at this time.
     Draining(Moment),
-    /// All processes got TERM, and get KILL at this moment.
+    /// All processes have been sent SIGTERM, and receive SIGKILL at this time.
     Terminating(Moment),
     Killing {
         backoff: KillBackoff,
@@ -233,7 +233,7 @@ enum Phase {
 }
 
 impl Reaper {
-    /// Takes the changes of all children. Returns whether any child is left.
+    /// Handles all pending state changes of children. Returns whether any child remains.
     fn reap_children(&mut self) -> bool {
         loop {
             match descendants::reap() {
@@ -263,9 +263,9 @@ impl Reaper {
     fn handle_instruction(&mut self, instruction: Instruction) {
         match instruction {
             Instruction::Deadline(deadline) => self.deadline = deadline,
-            // Until its end has been taken, no other process can have its number.
+            // The pid cannot be reused until the command has been reaped.
             Instruction::Signal(signal) if !self.has_exited => {
-                // This fails if the group has ended, and then has no effect.
+                // This fails harmlessly if the group no longer exists.
                 let _ = kill_process_group(self.command, signal);
             }
             Instruction::Signal(_) => {}
@@ -273,7 +273,7 @@ impl Reaper {
         }
     }
 
-    /// Sends TERM now, and KILL after `grace`, unless that has begun.
+    /// Sends SIGTERM now and schedules SIGKILL after `grace`, unless termination has already begun.
     fn terminate(&mut self, grace: Duration) {
         if matches!(self.phase, Phase::Running | Phase::Draining(_)) {
             self.phase = Phase::Terminating(self.clock.now().after(grace));
@@ -311,7 +311,7 @@ impl Reaper {
         }
         if let Phase::Killing { rounds_done, .. } = &mut self.phase {
             if !self.has_exited {
-                // If `/proc` cannot be read, at least the group of the command is killed.
+                // Kill at least the command's process group, in case `/proc` cannot be read.
                 let _ = kill_process_group(self.command, Signal::KILL);
             }
             let unkillable = descendants::send_sigkill_to_all();
@@ -335,13 +335,13 @@ impl Reaper {
             Phase::Terminating(at) => at.since(now).min(left.saturating_sub(self.margins.kill)),
             Phase::Killing { backoff, .. } => backoff.next_delay(),
         };
-        // tokio rounds timers up to whole milliseconds, and a timer of 0 ms would not wait at all.
+        // tokio rounds timers up to whole milliseconds, but a zero timer would not wait at all.
         delay.clamp(Duration::from_millis(1), POLL_INTERVAL)
     }
 }
 
-/// Names the processes that the command left behind. A service that a script started in the background ends with the
-/// lock, and the user should know why.
+/// Prints the processes that the command left behind, so that the user can see why a service that a script started in
+/// the background is being stopped.
 fn report_leftovers() {
     let leftovers = descendants::list();
     let mut names: Vec<String> =
@@ -358,7 +358,7 @@ fn report_leftovers() {
     }
 }
 
-/// The exit code that shells use for this status.
+/// Converts a wait status to the exit code that a shell would report.
 fn exit_code(status: WaitStatus) -> u8 {
     let status = ExitStatus::from_raw(status.as_raw());
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));

@@ -1,4 +1,5 @@
-//! Hands the pipes to the reaper where there is no `/proc` that it could open them through, as in a small container.
+//! Passes the pipes to the reaper over a Unix socket when it cannot open them through `/proc`, as in a minimal
+//! container.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -12,10 +13,11 @@ use rustix::time::Timespec;
 
 use super::fd_passing;
 
-/// How long the reaper may take to ask. Later than that it has died.
+/// How long to wait for the reaper to connect before assuming that it has died.
 const ACCEPT_TIMEOUT: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
-/// Gives `pipes` to the process of this user that asks at the returned name.
+/// Listens on a new abstract socket and returns its name. Sends `pipes` to the first process that connects, provided
+/// that it runs as the same user.
 pub(super) fn offer_pipes(pipes: [OwnedFd; 3]) -> io::Result<String> {
     let (name, address) = fd_passing::new_abstract_address("reaper")?;
     let listener = UnixListener::bind_addr(&address)?;
@@ -25,14 +27,14 @@ pub(super) fn offer_pipes(pipes: [OwnedFd; 3]) -> io::Result<String> {
             && let Ok((reaper, _)) = listener.accept()
             && socket_peercred(&reaper).is_ok_and(|peer| peer.uid == geteuid())
         {
-            // If this fails, the reaper ends and says why.
+            // If this fails, the reaper reports the error and exits.
             let _sent = fd_passing::send(&reaper, b"pipes", &pipes.each_ref().map(OwnedFd::as_fd));
         }
     })?;
     Ok(name)
 }
 
-/// Takes what another process offers.
+/// Receives the pipes offered on the abstract socket `name`.
 pub(super) fn receive_pipes(name: &str) -> io::Result<[OwnedFd; 3]> {
     let socket = UnixStream::connect_addr(&SocketAddr::from_abstract_name(name)?)?;
     let received = fd_passing::receive(&socket, &mut [0; 16])?;

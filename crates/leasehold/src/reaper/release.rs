@@ -1,12 +1,12 @@
-//! Releases the locks if `leasehold lock` was killed (`kill -9`, or the kernel was out of memory). Without this they
-//! would stay held until the lease ends, although the command is gone.
+//! Releases the locks after `leasehold lock` has been killed, for example by `kill -9` or the OOM killer. Otherwise
+//! they would stay held until the lease expires, even though the command is gone.
 
 use leasehold_cli::connection::ConnectionSettings;
 use leasehold_cli::output::print_notice;
 use leasehold_client::{Client, ClientOptions, Error, Token};
 
-/// Releases the locks that the command's environment names. Call it only after the command and all its descendants have
-/// ended. `connection` is a serialized [`ConnectionSettings`].
+/// Releases the locks listed in the command's environment. Call this only after the command and all its descendants
+/// have exited. `connection` is a serialized [`ConnectionSettings`].
 pub(super) async fn release_locks(connection: &[u8]) {
     let released = match serde_json::from_slice::<ConnectionSettings>(connection) {
         Ok(connection) => release(connection.options()).await.map_err(|error| error.to_string()),
@@ -26,7 +26,7 @@ async fn release(options: ClientOptions) -> Result<(), Error> {
     client.release_all(&parse_held_locks(&variable("LEASEHOLD_TOKENS")), false).await.map(drop)
 }
 
-/// A line "TOKEN NAME" for each lock.
+/// Parses `LEASEHOLD_TOKENS`, which has one "TOKEN NAME" line per lock.
 fn parse_held_locks(tokens: &str) -> Vec<(String, Token)> {
     let lock = |line: &str| {
         let (token, name) = line.split_once(' ')?;

@@ -1,4 +1,4 @@
-//! Who may use a cluster: what an operator types, and what callers get.
+//! Tests for `leasehold access` and its effect on clients.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -14,7 +14,6 @@ use tempfile::NamedTempFile;
 
 use crate::support::{BackgroundProcess, Cluster, RunOutput, eventually, leasehold, run};
 
-/// A file with this text.
 fn temp_file_with(text: &str) -> NamedTempFile {
     let mut file = NamedTempFile::new().unwrap();
     file.write_all(text.as_bytes()).unwrap();
@@ -25,7 +24,7 @@ fn path_of(file: &NamedTempFile) -> &str {
     file.path().to_str().unwrap()
 }
 
-/// A node with a secret, and what callers get who do not have that.
+/// A cluster that uses a secret, and the CA certificate for clients that do not have the secret.
 struct SecuredCluster {
     cluster: Cluster,
     ca_file: NamedTempFile,
@@ -39,7 +38,7 @@ impl SecuredCluster {
         Self { cluster: Cluster::start_secured(1, path_of(&secret_file)), ca_file, secret_file }
     }
 
-    /// The binary of somebody who has at most a token.
+    /// Builds a client command that has the CA certificate and an optional access token, but not the cluster secret.
     fn command(&self, token: Option<&NamedTempFile>, arguments: &[&str]) -> Command {
         let mut command = leasehold();
         command.args(arguments).env("LEASEHOLD_ENDPOINTS", &self.cluster.endpoints);
@@ -132,7 +131,7 @@ fn revoking_principal_terminates_its_locked_command() {
     let fixture = SecuredCluster::start();
     let token = fixture.grant("night", "*");
     let binary = env!("CARGO_BIN_EXE_leasehold");
-    // The command has the token of its lock.
+    // The command inherits the wrapper's access token.
     let script = "\"$0\" get a >&2 && echo has it; exec sleep 600";
     let mut process = BackgroundProcess::start(
         &mut fixture.command(Some(&token), &["lock", "a", "--ttl", "3s", "--", "sh", "-c", script, binary]),
@@ -197,14 +196,14 @@ fn access_errors_name_cause_without_printing_token() {
     let plaintext = Cluster::start();
     let rejected = plaintext.run(["access", "ls"]);
     assert!(rejected.code == 65 && rejected.stderr.contains("secret"), "{rejected:?}");
-    // Another name of this machine, of which the client cannot know that.
+    // This address also reaches the local node, but the client does not treat it as loopback.
     let non_loopback_endpoint = plaintext.endpoints.replace("127.0.0.1", "0.0.0.0");
     let file = temp_file_with(token);
     let rejected = run_cli(&["get", "a", "--endpoints", &non_loopback_endpoint, "--token-file", path_of(&file)]);
     assert!(rejected.code == 64 && rejected.stderr.contains("LEASEHOLD_TLS_CA"), "{rejected:?}");
 }
 
-/// Stops a node, and returns its log and its audit lines about this act.
+/// Stops the node, and returns its log and the audit lines for `action`.
 fn stop_and_read_audit_log(cluster: &mut Cluster, action: &str) -> (String, Vec<Value>) {
     let log = cluster.stop_all_and_read_logs(Signal::TERM).remove(0);
     let lines = log.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap());
@@ -257,7 +256,7 @@ async fn denied_admin_calls_cannot_flood_log_or_inject_terminal_escapes() {
     lines
         .iter()
         .for_each(|line| *by_second.entry(line["timestamp"].as_str().unwrap().split('.').next()).or_default() += 1);
-    // One second of the wall clock overlaps two of the rate limit, and a line gets its timestamp a moment later.
+    // A wall-clock second overlaps two rate limit windows, and a line is timestamped slightly after it is admitted.
     assert!(by_second.values().all(|count| *count <= 2 * 20 + 1), "{by_second:?}");
 }
 

@@ -1,11 +1,11 @@
-//! Load against real nodes, as an operator runs it.
+//! Tests for `leasehold bench` against real nodes.
 
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{BackgroundProcess, Cluster, RunOutput, eventually, leasehold, report_skipped, run};
 
-/// Runs a workload for a second.
+/// Runs a workload for one second and returns its JSON report.
 fn run_bench(cluster: &Cluster, line: &str) -> Value {
     let mut command = cluster.command(["bench"]);
     command.args(line.split_whitespace()).args(["--seconds", "1", "--warm-up", "100ms", "-o", "json"]);
@@ -14,7 +14,7 @@ fn run_bench(cluster: &Cluster, line: &str) -> Value {
     run.json()
 }
 
-/// What is left in the cluster: locks that anybody holds or awaits, and sessions.
+/// Returns the JSON output of `ls` and `session ls`.
 fn remaining_locks_and_sessions(cluster: &Cluster) -> (Value, Value) {
     (cluster.run(["ls", "-o", "json"]).json(), cluster.run(["session", "ls", "-o", "json"]).json())
 }
@@ -37,7 +37,7 @@ fn assert_valid_report(report: &Value, operations: &[&str]) {
     }
 }
 
-/// Takes longer than 5 s: a cluster starts, and is measured for seconds.
+/// Takes longer than 5 s: it starts a cluster and benchmarks it for several seconds.
 #[test]
 fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
     let cluster = Cluster::start_three_nodes();
@@ -57,7 +57,7 @@ fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
     assert_no_locks_or_sessions(&cluster);
 }
 
-/// Takes longer than 5 s: every workload is measured for a second.
+/// Takes longer than 5 s: each workload runs for a second.
 #[test]
 fn every_workload_reports_results_and_cleans_up() {
     let cluster = Cluster::start();
@@ -133,7 +133,7 @@ fn bench_stops_nodes_that_it_started() {
     }
 }
 
-/// With nothing on the path.
+/// Runs `bench compare` with an empty `PATH`, so that no other system is found.
 fn run_compare(line: &str) -> RunOutput {
     run(leasehold().args(["bench", "compare"]).args(line.split_whitespace()).env("PATH", ""))
 }
@@ -167,8 +167,7 @@ fn compare_rejects_invalid_options() {
     }
 }
 
-/// Needs no other program.
-/// Takes longer than 5 s: two servers are measured in turn.
+/// Takes longer than 5 s: two servers are benchmarked in turn. Requires no external programs.
 #[test]
 fn compare_measures_unary_calls_against_no_op_grpc_server() {
     let run =
@@ -182,8 +181,7 @@ fn compare_measures_unary_calls_against_no_op_grpc_server() {
     }
 }
 
-/// Needs no other program.
-/// Takes longer than 5 s: five systems are measured in turn.
+/// Takes longer than 5 s: five systems are benchmarked in turn. Requires no external programs.
 #[test]
 fn compare_measures_other_apis_and_disk_against_native_stream() {
     let peers = ["dapr-grpc", "dapr-http", "hold", "redis-door", "disk"];
@@ -198,7 +196,7 @@ fn compare_measures_other_apis_and_disk_against_native_stream() {
     }
 }
 
-/// Takes longer than 5 s: two clusters start, and each is measured for seconds.
+/// Takes longer than 5 s: it starts two clusters and benchmarks each for several seconds.
 #[test]
 fn compare_runs_systems_in_rounds_and_removes_their_data() {
     let found = |program: &str| {

@@ -1,4 +1,4 @@
-//! `leasehold debug bundle`: what a bug report needs, without secrets.
+//! Tests that `leasehold debug bundle` collects diagnostics without leaking secrets.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -11,7 +11,7 @@ use crate::support::{Cluster, leasehold, mock_server, run};
 
 const NODE_LOG_PREFIX: &str = "INFO leasehold::serve:";
 
-/// The names of the files in a bundle, and all of their text.
+/// Returns the file names in a bundle and the concatenated contents of the files.
 fn unpack_bundle(path: &Path) -> (Vec<String>, String) {
     let mut archive = tar::Archive::new(GzDecoder::new(File::open(path).unwrap()));
     let (mut names, mut text) = (Vec::new(), String::new());

@@ -1,4 +1,4 @@
-//! `cluster health` and `cluster can-stop`.
+//! Tests for `cluster health` and `cluster can-stop`.
 
 use rustix::process::Signal;
 

@@ -1,4 +1,4 @@
-//! The verbs on locks against a real node, in text and JSON.
+//! Tests for the lock subcommands against a real node, with table and JSON output.
 
 use std::fs::File;
 
@@ -157,7 +157,7 @@ fn convert_changes_mode_without_releasing_lock() {
     let table = cluster.run(["get", "a"]).stdout;
     assert!(table.contains("waiter 1"), "{table}");
 
-    // Two that wait for each other to let go would wait for ever.
+    // Two holders that both upgrade would wait for each other forever.
     let second = other["token"].as_str().unwrap();
     let deadlock = cluster.run(["convert", "a", second, "--to", "exclusive", "-o", "json"]);
     assert_eq!((deadlock.code, &deadlock.json()["reason"]), (75, &json!("deadlock")), "{deadlock:?}");

@@ -1,4 +1,4 @@
-//! The verbs on the cluster itself, and those that need none.
+//! Tests for the `cluster` subcommands, completions and man pages.
 
 use serde_json::json;
 
@@ -53,7 +53,7 @@ fn transfer_leader_moves_leadership_to_requested_node() {
     assert!(failed.stderr.contains("no other node"), "{failed:?}");
 }
 
-/// A cluster that was founded when not every node could do all of it.
+/// Also covers a cluster that was bootstrapped at a lower format level.
 #[test]
 fn raise_level_rejects_level_that_members_do_not_support() {
     let cluster = Cluster::start();
@@ -124,7 +124,7 @@ fn completions_include_public_commands_only() {
     }
     let unknown = run(leasehold().args(["completions", "ksh"]));
     assert_eq!(unknown.code, 64, "{unknown:?}");
-    // Bash takes it as it is.
+    // Check that the script is valid bash syntax.
     let script = run(leasehold().args(["completions", "bash"])).stdout;
     let checked = std::process::Command::new("bash").args(["-n", "-c", &script]).output();
     if let Ok(checked) = checked {

@@ -1,10 +1,11 @@
-//! Bad input to each verb: exit code 64, a message that names the flag and the limit, no data, and nothing has changed.
+//! Tests for invalid input to each subcommand. It must exit with 64, name the flag and the limit, print nothing to
+//! stdout, and change nothing.
 
 use serde_json::json;
 
 use crate::support::{Cluster, run};
 
-/// The message must contain all of `words`.
+/// Asserts exit code 64, an empty stdout, and an error message that contains all of `words`.
 fn assert_usage_error(cluster: &Cluster, arguments: &[&str], words: &[&str]) {
     let run = run(cluster.command([]).args(arguments));
     assert_eq!(run.code, 64, "{arguments:?}: {run:?}");
@@ -166,8 +167,7 @@ fn renew_rejects_invalid_ttl() {
     assert_eq!(cluster.run(["check", "a", &token]).code, 0, "the lease is as it was");
 }
 
-/// Over a limit that has nothing to do with the words of the request, and of things that are not there: not a usage
-/// error.
+/// A well-formed request that refers to a nonexistent session or grant is not a usage error.
 #[test]
 fn unknown_session_or_token_exits_65() {
     let cluster = Cluster::start();

@@ -1,4 +1,4 @@
-//! The verbs on sessions, deadlocks among them, and watches, against a real node.
+//! Tests for sessions, deadlock detection and watches, against a real node.
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::ExitStatusExt as _;
@@ -94,7 +94,7 @@ fn keep_alive_extends_session_and_reports_its_loss() {
     assert!(run.stderr.contains("was lost"), "{run:?}");
 }
 
-/// It would be granted later, under a session that lives on, and nobody would know the token.
+/// Otherwise the lock would be granted later to a live session, with no process to receive the token.
 #[test]
 fn sigterm_cancels_queued_acquire_and_convert() {
     let cluster = Cluster::start();
@@ -152,7 +152,7 @@ fn deadlocking_acquire_reports_wait_cycle() {
     let lock_run = cluster.run(lock_run);
     assert_eq!((lock_run.code, lock_run.stdout.as_str()), (75, ""), "{lock_run:?}");
     assert!(lock_run.stderr.contains("deadlock"), "{lock_run:?}");
-    // Another task of the same session waits for nobody in the cycle's sense.
+    // Releasing `b` unblocks alice's request, which is still queued.
     let token = cluster.get("b")["holders"][0]["token"].as_str().unwrap().to_owned();
     assert_eq!(cluster.run(["release", "b", &token]).code, 0);
     assert_eq!(waiting.wait().code, 0);
@@ -216,14 +216,15 @@ fn watch_reports_session_events_until_session_is_lost() {
     assert_eq!((&received[1]["note"], &received[2]["reason"]), (&json!("why not"), &json!("lease_closed")));
 }
 
-/// `| grep -m1`: the script waits for them, and nothing more may ever happen.
+/// With `| grep -m1`, the script waits for the command to exit, but there may never be another event whose write would
+/// fail.
 #[test]
 fn idle_watch_and_observe_exit_when_stdout_is_closed() {
     let cluster = Cluster::start();
     cluster.acquire("boss");
     for subcommand in [["watch", "a", "-o", "json"], ["observe", "boss", "-o", "json"]] {
         let mut process = BackgroundProcess::start(&mut cluster.command(subcommand));
-        // From here on it waits.
+        // After its first line, the command has nothing more to print.
         process.read_line();
         drop(process.take_stdout());
         let run = process.wait();
@@ -231,7 +232,7 @@ fn idle_watch_and_observe_exit_when_stdout_is_closed() {
     }
 }
 
-/// It told why it waits, to a reader that has heard enough.
+/// The reader of stderr exits after the message about the holder.
 #[test]
 fn closing_stderr_cancels_wait_without_running_command() {
     let cluster = Cluster::start();

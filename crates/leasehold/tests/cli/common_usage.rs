@@ -1,5 +1,5 @@
-//! What people do in their first hours, and in crontabs and unit files: each is told what happens, and what to type
-//! next.
+//! Tests for common usage by new users, in crontabs and in unit files. Each message must explain what happened and what
+//! to do next.
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -31,7 +31,7 @@ fn waiting_lock_reports_holder_and_ignores_sigusr1() {
     let process = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "echo", "ran"]));
     eventually("the wait", || cluster.waiter_count("a") == 1);
     process.signal(Signal::USR1);
-    // Longer than it takes to say who is in the way.
+    // Wait until the message about the holder has been printed.
     eventually("the words", || process.elapsed() > std::time::Duration::from_secs(2));
     assert_eq!(cluster.run(["release", "a", &token]).code, 0);
     let run = process.wait();
@@ -72,7 +72,7 @@ fn at_least_holds_lock_after_command_exits_and_quiet_prints_nothing() {
         BackgroundProcess::start(&mut cluster.command(["lock", "job", "--at-least", "1h", "--", "echo", "ran"]));
     assert_eq!(signaled.read_line(), "ran");
     signaled.signal(Signal::TERM);
-    // By the command, where that had not ended yet.
+    // The code is 128 + 15 if the signal arrived before the command had exited.
     assert!([0, 128 + 15].contains(&signaled.wait().code));
     assert_eq!(cluster.holder_count("job"), 0, "a signal ends the rest of it");
 }
@@ -83,7 +83,7 @@ fn leftover_processes_are_reported_when_terminated() {
     let run = cluster.run(["lock", "a", "--", "sh", "-c", "setsid sleep 1000 >/dev/null 2>&1 & echo started"]);
     assert_eq!((run.code, run.stdout.as_str()), (0, "started\n"), "{run:?}");
     assert!(run.stderr.contains("left processes behind") && run.stderr.contains("sleep ("), "{run:?}");
-    // The last of a pipe may finish what it was told.
+    // The last process of a pipeline has time to finish its output.
     let run = cluster.run(["lock", "a", "--", "sh", "-c", "{ sleep 0.05; echo late; } & exit 0"]);
     assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("late\n", ""), "{run:?}");
 }
@@ -198,7 +198,7 @@ fn dev_uses_port_flag_and_policies_from_config_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("leasehold.toml");
     std::fs::write(&file, "node-id = 3\n[redis]\nset-without-ttl = 'allow'\n").unwrap();
-    // Four in a row; another process may take one before the node does.
+    // `dev` needs four consecutive ports. Retry if another process binds one of them first.
     let mut dev = (0..20).find_map(|_| {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().min(65_000);
         let mut command = leasehold();

@@ -1,4 +1,4 @@
-//! Errors name their cause when a proxy, a closed connection or a certificate is at fault.
+//! Tests that errors name their cause when a proxy, a closed connection or a certificate is at fault.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ const SETTINGS: u8 = 4;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// Checks the error of each way in which the client calls a node: on a stream, for the status, and for administration.
+/// Asserts that `cause` is reported for each kind of call: a streamed request, a status call and an admin call.
 fn assert_reported(endpoint: &str, flags: &[&str], cause: &str) {
     let running = [["get", "a"], ["cluster", "status"], ["cluster", "raise-level"]].map(|subcommand| {
         BackgroundProcess::start(
@@ -27,7 +27,7 @@ fn assert_reported(endpoint: &str, flags: &[&str], cause: &str) {
     }
 }
 
-/// An HTTP/2 frame on the client's first stream, or on the connection.
+/// Builds an HTTP/2 frame for the client's first stream or, for SETTINGS, for the connection.
 fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
     let stream = u8::from(kind != SETTINGS);
     [&[0, 0, u8::try_from(payload.len()).unwrap(), kind, flags, 0, 0, 0, stream], payload].concat()

@@ -1,4 +1,4 @@
-//! Secrets and tokens that are given where a path belongs. No error, remark or help may show them.
+//! Tests that no error, warning or help text shows a secret or token that was passed in place of a path.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use leasehold_platform::token::AccessToken;
 use crate::support::{RunOutput, leasehold, run};
 
 const TLS_FILE_FLAGS: [&str; 3] = ["tls-cert", "tls-key", "tls-ca"];
-/// The lines of a config file that name a file.
+/// Config file snippets for each setting that takes a path.
 const PATH_CONFIG_SNIPPETS: [&str; 7] = [
     "secret-file = 'PATH'",
     "tls-cert = 'PATH'\ntls-key = 'PEM'\ntls-ca = 'PEM'",
@@ -18,7 +18,7 @@ const PATH_CONFIG_SNIPPETS: [&str; 7] = [
     "[[dapr.tokens]]\ntoken-file = 'PATH'",
 ];
 
-/// The flags of a verb that take a path, as its help lists them.
+/// Returns the flags of a subcommand that take a path, according to its help.
 fn path_flags_of(subcommand: &str) -> Vec<String> {
     let help = run(leasehold().args([subcommand, "--help"])).stdout;
     let flags = help.lines().filter_map(|line| {
@@ -44,7 +44,7 @@ fn secret_or_token_passed_as_path_is_never_printed() {
         let assert_hidden = |output: &RunOutput, context: &str| {
             let shown = [&output.stdout, &output.stderr].iter().any(|output| output.contains(&text[24..36]));
             assert!(!shown, "{context}: {output:?}");
-            // A node and a client take the secret itself, because many set the variable to it.
+            // `secret-file` also accepts the secret itself, because many users set the variable that way.
             assert!(output.code != 0 || (context.contains("secret-file") && text == secret), "{context}: {output:?}");
         };
         for subcommand in ["serve", "get"] {
@@ -61,7 +61,7 @@ fn secret_or_token_passed_as_path_is_never_printed() {
                         "serve" => line.arg("--check"),
                         _ => line.args([name, "--endpoints", "127.0.0.1:1", "--timeout", "100ms"]),
                     };
-                    // These go together.
+                    // The three TLS flags must be set together.
                     for other in TLS_FILE_FLAGS.iter().filter(|other| flag.starts_with("tls-") && **other != flag) {
                         line.args([&format!("--{other}"), &pem]);
                     }

@@ -1,4 +1,4 @@
-//! The demonstration, as a newcomer runs it.
+//! Tests for `leasehold demo`.
 
 use rustix::process::Signal;
 

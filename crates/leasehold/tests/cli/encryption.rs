@@ -1,4 +1,4 @@
-//! Encryption from one line of secret.
+//! Tests for TLS based on a cluster secret.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use crate::serve::http_get;
 use crate::support::{Cluster, eventually, leasehold, run};
 
-/// A file with a new secret, and its path.
+/// Returns a temporary file that contains a new secret, and its path.
 fn generate_secret_file() -> (NamedTempFile, String) {
     let generated = run(leasehold().arg("secret"));
     assert_eq!(generated.code, 0, "{generated:?}");
@@ -35,7 +35,7 @@ fn enabling_tls_and_rotating_secret_on_live_cluster_keeps_locks() {
     };
     let (_file, path) = generate_secret_file();
     for id in 1..=3 {
-        // The client has no secret yet, and the other nodes may have none.
+        // The client does not have the secret yet, and neither do the nodes that have not been restarted.
         cluster.restart_node(id, &["--secret-file", &path]);
         assert_lock_held(&cluster);
     }
@@ -53,7 +53,7 @@ fn enabling_tls_and_rotating_secret_on_live_cluster_keeps_locks() {
         "{status_text}"
     );
 
-    // Another secret, in three rounds and without a restart. Each node has a file of its own.
+    // Rotate the secret in three steps, without a restart. Each node has its own secret file.
     let (_file, new) = generate_secret_file();
     let files: Vec<String> =
         (1..=3).map(|id| cluster.dir.path().join(format!("secret-{id}")).display().to_string()).collect();
@@ -98,7 +98,7 @@ fn stalled_tls_handshakes_do_not_block_other_clients() {
     let mut open = Vec::new();
     for (at, port) in cluster.ports().iter().cycle().take(HANDSHAKES).enumerate() {
         let mut stream = TcpStream::connect(port).unwrap();
-        // The beginning of a message that says how long it is.
+        // Send only the start of a TLS handshake record, so that the node waits for the rest.
         stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).unwrap();
         open.push(stream);
         if at % 100 == 0 {
@@ -142,7 +142,7 @@ fn tls_mismatch_errors_explain_what_to_change() {
     assert_eq!(missing.code, 64, "{missing:?}");
     assert!(missing.stderr.contains("LEASEHOLD_SECRET_FILE"), "{missing:?}");
 
-    // The public half is enough for clients, also for the command of a lock.
+    // Clients need only the CA certificate, including those started by `leasehold lock`.
     let authority = NamedTempFile::new().unwrap();
     let mut ca = leasehold();
     ca.args(["secret", "ca"])
@@ -200,7 +200,7 @@ fn serve_check_reports_invalid_tls_settings() {
     }
 }
 
-/// The node would start, and say that the others are at fault.
+/// Otherwise the node would start and blame its peers for the failed connections.
 #[test]
 fn serve_check_rejects_expired_certificate() {
     let dir = tempfile::tempdir().unwrap();

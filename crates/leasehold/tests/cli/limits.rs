@@ -1,4 +1,4 @@
-//! People who look at limits and change them.
+//! Tests for `leasehold limits`.
 
 use serde_json::{Value, json};
 
@@ -8,12 +8,12 @@ fn run_limits(cluster: &Cluster, arguments: &[&str]) -> RunOutput {
     run(cluster.command(["limits"]).args(arguments))
 }
 
-/// One limit of an answer with `-o json`.
+/// Finds a limit by name in the JSON output.
 fn find_limit<'a>(response: &'a Value, name: &str) -> &'a Value {
     response["limits"].as_array().unwrap().iter().find(|limit| limit["limit"] == name).unwrap()
 }
 
-/// The value that one node tells.
+/// Returns the value of a limit as reported by one node.
 fn limit_value_at(endpoint: &str, name: &str) -> Value {
     let output = run(leasehold().args(["limits", "get", "-o", "json", "--endpoints", endpoint]));
     assert_eq!(output.code, 0, "{output:?}");
@@ -29,7 +29,7 @@ fn concurrent_limit_changes_on_different_nodes_survive_restart() {
         command.args(["limits", "set", change, "--endpoints", endpoint]);
         std::thread::spawn(move || run(&mut command))
     };
-    // One of them is a follower at least.
+    // At least one of the two nodes is a follower.
     let handles = [set(&endpoints[0], "leases-max=100_000"), set(&endpoints[1], "ttl-max=1h")];
     for handle in handles {
         let done = handle.join().unwrap();
@@ -75,7 +75,7 @@ fn limit_below_current_usage_warns_and_keeps_existing_holders() {
     assert_eq!(limit_value_at(&cluster.endpoints, "leases_max"), 9);
 }
 
-/// A cluster that was founded by an older build, with a lock in it.
+/// Simulates a cluster that was bootstrapped by an older build and has a held lock.
 #[test]
 fn limits_can_be_changed_only_after_raising_format_level() {
     let old = Cluster::start_with_flags(&["--level-max", "2"]);

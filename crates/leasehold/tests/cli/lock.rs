@@ -1,4 +1,4 @@
-//! `leasehold lock NAME -- CMD` against a real node.
+//! Tests for `leasehold lock NAME -- CMD` against a real node.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, path_with_binary};
 
-/// Runs until it is told to end; says so, and when it is ready.
+/// Prints "ready", then runs until it is signaled, at which point it prints "told" and exits with 7.
 const GRACEFUL_SCRIPT: &str = "trap 'echo told; exit 7' TERM INT HUP; echo ready; while :; do sleep 0.02; done";
 
 #[test]
@@ -27,14 +27,14 @@ fn command_receives_lock_variables_and_determines_exit_code() {
     assert_eq!(cluster.run(["acquire", "a", "--try"]).code, 0, "it was released");
 }
 
-/// Takes longer than 5 s: the command outlives a lease.
+/// Takes longer than 5 s: the command runs for longer than the TTL.
 #[test]
 fn lock_is_renewed_while_command_runs() {
     let cluster = Cluster::start();
     let mut process =
         BackgroundProcess::start(&mut cluster.command(["lock", "a", "--ttl", "3s", "--", "sh", "-c", GRACEFUL_SCRIPT]));
     assert_eq!(process.read_line(), "ready");
-    // Longer than a ttl: it is renewed.
+    // Wait for longer than the TTL, so that the lease must have been renewed.
     eventually("more than a ttl", || process.elapsed() > Duration::from_secs(5));
     let tried = cluster.run(["acquire", "a", "--try"]);
     process.signal(Signal::TERM);
@@ -50,7 +50,7 @@ fn lock_is_released_if_command_cannot_be_executed() {
     assert_eq!(cluster.run(["acquire", "a", "--try"]).code, 0);
 }
 
-/// Consul #797: the wrapper ended, its command ran on.
+/// In Consul #797, the wrapper exited but its command kept running.
 #[test]
 fn consul_797_signals_are_forwarded_to_command() {
     let cluster = Cluster::start();
@@ -69,7 +69,7 @@ fn consul_797_signals_are_forwarded_to_command() {
     assert_eq!(process.wait().code, 128 + 15);
 }
 
-/// Consul #1210: the wrapper ended with a core, its command ran on.
+/// In Consul #1210, the wrapper dumped core but its command kept running.
 #[test]
 fn consul_1210_sigquit_is_forwarded_to_command() {
     let cluster = Cluster::start();
@@ -93,15 +93,16 @@ fn signals_are_forwarded_to_whole_process_group() {
     assert_eq!((run.code, run.stdout.as_str()), (7, "child\nparent\n"), "{run:?}");
 }
 
-/// As a service manager does it: without a terminal there is no shell that would tell the command itself.
+/// Under a service manager there is no terminal or shell to signal the command, so the wrapper must forward the
+/// signals.
 #[test]
 fn sigtstp_and_sigcont_are_forwarded_without_terminal() {
     let cluster = Cluster::start();
-    // It starts nothing while it is to be stopped: a shell that waits until a child of its own has begun (vfork) does
-    // not stop, and the child does.
+    // The script must not spawn anything when the stop signal arrives: a shell that is blocked in vfork does not stop,
+    // while its child does.
     let script = "trap 'echo back; exit 3' CONT; sleep 60 & echo $$; wait";
     let lock = cluster.command(["lock", "a", "--", "sh", "-c", script]);
-    // It becomes the command itself, in a session without a terminal.
+    // `setsid` execs the wrapper in a new session without a terminal.
     let mut detached = Command::new("setsid");
     detached.arg(lock.get_program()).args(lock.get_args());
     detached.envs(lock.get_envs().filter_map(|(name, value)| Some((name, value?))));
@@ -114,7 +115,7 @@ fn sigtstp_and_sigcont_are_forwarded_without_terminal() {
     assert_eq!((run.code, run.stdout.as_str()), (3, "back\n"), "{run:?}");
 }
 
-/// Who runs it under `nohup`, or from a script's background, wants the command to ignore what was ignored.
+/// Under `nohup` or in a script's background job, the command must inherit the ignored signals.
 #[test]
 fn ignored_signals_stay_ignored_in_wrapper_and_command() {
     let cluster = Cluster::start();
@@ -135,7 +136,7 @@ fn ignored_signals_stay_ignored_in_wrapper_and_command() {
     assert_eq!((run.code, run.stdout.as_str()), (0, "done\n"), "{run:?}");
 }
 
-/// It is the command's own descriptor: what it does not read is left to whoever reads next.
+/// The command inherits the descriptor itself, so any input that it does not read remains for the next reader.
 #[test]
 fn stdin_is_passed_through_unbuffered() {
     let cluster = Cluster::start();
@@ -149,7 +150,7 @@ fn stdin_is_passed_through_unbuffered() {
     assert_eq!(run.stdout, "1=one\n2=two\n", "{run:?}");
 }
 
-/// Consul #4439: who waited for the lock could not be stopped.
+/// In Consul #4439, a process that was waiting for the lock could not be interrupted.
 #[test]
 fn consul_4439_signal_while_waiting_cancels_request() {
     let cluster = Cluster::start();
@@ -184,7 +185,7 @@ fn leftover_processes_are_terminated_before_wrapper_exits() {
     assert!(!is_alive(run.stdout.trim().parse().unwrap()));
 }
 
-/// Takes longer than 5 s: a lease has to run out.
+/// Takes longer than 5 s: a lease has to expire.
 #[test]
 fn command_can_exit_gracefully_when_lease_is_expiring() {
     let cluster = Cluster::start();
@@ -200,7 +201,7 @@ fn command_can_exit_gracefully_when_lease_is_expiring() {
 #[test]
 fn release_by_another_client_terminates_command_and_exits_76() {
     let cluster = Cluster::start();
-    // It takes a renewal to notice.
+    // The wrapper detects the loss by the next renewal at the latest.
     let script = "trap 'echo told; exit 0' TERM; echo $LEASEHOLD_TOKEN; while :; do sleep 0.02; done";
     let mut process =
         BackgroundProcess::start(&mut cluster.command(["lock", "a", "--ttl", "3s", "--", "sh", "-c", script]));

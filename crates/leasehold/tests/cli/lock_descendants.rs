@@ -1,4 +1,4 @@
-//! Nothing that came from a command outlives its lock, whatever happens to whom.
+//! Tests that no descendant of a command outlives its lock, whichever process is killed or stopped.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use crate::support::processes::{HeartbeatProcess, children, processes_under_lock, run_heartbeat_if_requested, uptime};
 use crate::support::{BackgroundProcess, Cluster, eventually, report_skipped};
 
-/// The share of a lease that a client counts on: the rest is for clocks that drift.
+/// The fraction of the TTL that a client relies on. The rest is the margin for clock drift.
 const USABLE_TTL_FRACTION: f64 = 0.998;
-/// Runs until it is killed.
+/// Runs until it receives SIGKILL.
 const SIGNAL_IGNORING_SCRIPT: &str = "trap '' TERM INT HUP; while :; do sleep 0.02; done";
 
 #[test]
@@ -20,8 +20,8 @@ fn helper() {
     run_heartbeat_if_requested();
 }
 
-/// A command under the lock `a`: a shell that starts a helper in a session of its own, says its token, and runs
-/// `script`.
+/// A shell that runs under the lock `a`. It starts a heartbeat process in a new Unix session, prints its token, and
+/// runs `script`.
 struct Fixture {
     cluster: Cluster,
     heartbeat: HeartbeatProcess,
@@ -32,7 +32,7 @@ struct Fixture {
 impl Fixture {
     fn start(cluster: Cluster, ttl: &str, script: &str) -> Self {
         let heartbeat = HeartbeatProcess::new();
-        // What the shell ignores its helper ignores, too.
+        // The heartbeat process inherits the shell's ignored signals.
         let script = format!(
             "trap '' TERM INT HUP; {}; trap - TERM INT HUP; echo $LEASEHOLD_TOKEN; {script}",
             heartbeat.start_script()
@@ -65,12 +65,12 @@ fn grandchild_in_own_session_is_killed_when_command_exits() {
     assert_eq!(cluster.holder_count("a"), 0, "and the lock is free");
 }
 
-/// The lock is released after the last descendant has gone: whoever gets it next finds nobody at work.
+/// The lock is released only after the last descendant has exited, so the next holder never overlaps with one.
 #[test]
 fn lock_is_released_only_after_all_descendants_exit() {
     let mut fixture = Fixture::start(Cluster::start(), "30s", "echo end; exit 0");
     assert_eq!(fixture.wrapper.read_line(), "end");
-    // The helper ignores TERM, so it takes the reaper a while.
+    // The heartbeat process ignores SIGTERM, so it survives until the reaper sends SIGKILL.
     let next = fixture.cluster.run(["lock", "a", "--", "sh", "-c", "cut -d' ' -f1 /proc/uptime"]);
     assert_eq!(next.code, 0, "{next:?}");
     let acquired_at = Duration::from_secs_f64(next.stdout.trim().parse().unwrap());
@@ -82,14 +82,15 @@ fn lock_is_released_only_after_all_descendants_exit() {
     assert_eq!(fixture.wrapper.wait().code, 0);
 }
 
-/// Consul #2022: the shell between the wrapper and the command was killed on loss, the command itself ran on.
-/// Consul #9788: the command was told to end 90 s after its lock had timed out.
-/// Takes longer than 5 s: a lease has to run out.
+/// In Consul #2022, losing the lock killed the intermediate shell, but the command kept running. In Consul #9788, the
+/// command was signaled 90 s after its lock had expired.
+///
+/// Takes longer than 5 s: a lease has to expire.
 #[test]
 fn consul_2022_9788_cluster_outage_kills_descendants_before_lease_expires() {
     let fixture = Fixture::start(Cluster::start_three_nodes(), "6s", SIGNAL_IGNORING_SCRIPT);
     fixture.cluster.signal(Signal::STOP);
-    // Whatever was renewed was renewed before.
+    // An upper bound on the lease deadline, because no renewal can succeed from now on.
     let end = uptime() + Duration::from_secs(6).mul_f64(USABLE_TTL_FRACTION);
     fixture.wait_until_all_processes_exit();
     let last = fixture.heartbeat.last_alive().unwrap();
@@ -116,11 +117,11 @@ fn killing_wrapper_kills_all_descendants_and_releases_lock() {
     let fixture = Fixture::start(Cluster::start(), "60s", SIGNAL_IGNORING_SCRIPT);
     fixture.wrapper.signal(Signal::KILL);
     fixture.wait_until_all_processes_exit();
-    // The reaper does, once nothing is left that could count on it.
+    // The reaper releases the lock once all of the command's processes are gone.
     eventually("the release", || fixture.cluster.holder_count("a") == 0);
 }
 
-/// The wrapper closes its pipes, and then gets no processor to finish dying.
+/// The wrapper closes its pipes, and is then starved of the CPU time that it needs to finish exiting.
 #[test]
 fn lock_is_released_when_killed_wrapper_is_slow_to_exit() {
     if ["taskset", "chrt"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
@@ -134,7 +135,7 @@ fn lock_is_released_when_killed_wrapper_is_slow_to_exit() {
         run("taskset", &["--all-tasks", "--cpu-list", "--pid", &cpu.to_string(), pid]);
     }
     run("chrt", &["--all-tasks", "--idle", "--pid", "0", &wrapper_pid]);
-    // The thread spins until this is dropped, also by a panic.
+    // The thread spins until `busy` is dropped, which also happens on a panic.
     let busy = Arc::new(());
     let busy_handle = Arc::downgrade(&busy);
     std::thread::spawn(move || {
@@ -154,7 +155,7 @@ fn lock_is_released_when_killed_wrapper_is_slow_to_exit() {
 #[test]
 fn wrapper_kills_descendants_and_releases_lock_when_reaper_is_killed() {
     let fixture = Fixture::start(Cluster::start(), "60s", SIGNAL_IGNORING_SCRIPT);
-    // The reaper, the command and the helper at least.
+    // At least the reaper, the command and the heartbeat process.
     assert!(processes_under_lock(&fixture.cluster.endpoints, &fixture.token).len() >= 3);
     kill_process(fixture.reaper_pid(), Signal::KILL).unwrap();
     let run = fixture.wrapper.wait();
@@ -164,16 +165,16 @@ fn wrapper_kills_descendants_and_releases_lock_when_reaper_is_killed() {
     assert_eq!(fixture.cluster.holder_count("a"), 0);
 }
 
-/// As `pkill -9 leasehold` does.
+/// Simulates `pkill -9 leasehold`.
 #[test]
 fn command_dies_when_wrapper_and_reaper_are_both_killed() {
     let cluster = Cluster::start();
-    // Not for ever, should nobody end it.
+    // Bound the sleep, in case nothing kills the command.
     let script = "echo $LEASEHOLD_TOKEN; trap '' TERM INT HUP; exec sleep 100";
     let mut wrapper = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", script]));
     let token = wrapper.read_line();
     let reaper = children(wrapper.pid());
-    // Neither gets to know of the other's end.
+    // Stop the wrapper first, so that neither process can react to the other's death.
     wrapper.signal(Signal::STOP);
     for process in reaper {
         kill_process(Pid::from_raw(process).unwrap(), Signal::KILL).unwrap();
@@ -182,7 +183,7 @@ fn command_dies_when_wrapper_and_reaper_are_both_killed() {
     wrapper.signal(Signal::KILL);
 }
 
-/// As `systemctl stop` does, which tells every process of a unit.
+/// Simulates `systemctl stop`, which signals every process in the unit.
 #[test]
 fn command_exits_gracefully_when_reaper_also_receives_sigterm() {
     let graceful_script = "trap 'sleep 0.2; echo told; exit 7' TERM; echo ready; while :; do sleep 0.02; done";
@@ -194,7 +195,7 @@ fn command_exits_gracefully_when_reaper_also_receives_sigterm() {
     assert_eq!((run.code, run.stdout.trim()), (7, "told"), "{run:?}");
 }
 
-/// Who is stopped renews nothing, and knows nothing of it.
+/// A stopped wrapper can neither renew the lease nor notice that it is expiring.
 #[test]
 fn reaper_kills_descendants_before_expiry_while_wrapper_is_stopped() {
     let fixture = Fixture::start(Cluster::start(), "3s", SIGNAL_IGNORING_SCRIPT);
@@ -220,7 +221,7 @@ fn wrapper_kills_descendants_before_expiry_while_reaper_is_stopped() {
     assert_eq!(fixture.wrapper.wait().code, 76);
 }
 
-/// Each process of the chain lives for a moment, and leaves an orphan behind: whoever looks once misses one.
+/// Each process in the chain exits quickly and leaves an orphan behind, so a single scan of `/proc` would miss one.
 #[test]
 fn continuously_forking_orphans_are_killed() {
     let chain = "next() { [ $1 = 0 ] || (sleep 0.01; next $(($1 - 1)) &) }; next 3000; ";

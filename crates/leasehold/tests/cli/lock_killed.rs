@@ -1,4 +1,5 @@
-//! After `kill -9` of `leasehold lock`, the reaper connects as the wrapper did and releases the lock.
+//! Tests that after `kill -9` of `leasehold lock`, the reaper connects with the wrapper's settings and releases the
+//! lock.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,8 @@ use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, path_wit
 /// The lock's TTL exceeds the test's timeout, so only a release frees it.
 const LOCK_COMMAND: &str = "exec leasehold lock a --ttl 10m";
 
-/// Runs `script`, which ends with the wrapper's flags. Then runs `meanwhile`, kills the wrapper and awaits the release.
+/// Starts `script`, which must end with the wrapper's flags. Then calls `before_kill`, kills the wrapper, and asserts
+/// that the lock is released.
 fn assert_released_after_kill(
     cluster: &Cluster,
     directory: &Path,
@@ -32,7 +34,7 @@ fn assert_released_after_kill(
     }
     before_kill();
     wrapper.signal(Signal::KILL);
-    // Its output ends when the reaper has exited.
+    // The output reaches EOF only once the reaper has exited.
     let ended = wrapper.wait();
     assert!(is_free(), "{script}: {ended:?}");
 }

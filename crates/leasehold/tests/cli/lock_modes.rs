@@ -1,4 +1,4 @@
-//! `leasehold lock` of several locks, of shared ones and permits, under a session, and `leasehold elect`.
+//! Tests for `leasehold lock` with several locks, shared mode, permits and sessions, and for `leasehold elect`.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -72,12 +72,12 @@ fn shared_holders_run_concurrently_and_permit_limit_is_enforced() {
         process.child.stdin.take();
     }
     for process in [one, two, three, four] {
-        // `read` met the end of its input.
+        // `read` exits with 1 at EOF.
         assert_eq!(process.wait().code, 1);
     }
 }
 
-/// Takes longer than 5 s: a session has to run out.
+/// Takes longer than 5 s: it waits for longer than the session's TTL.
 #[test]
 fn closing_session_terminates_command_locked_under_it() {
     let cluster = Cluster::start();

@@ -1,4 +1,4 @@
-//! `leasehold lock` on a terminal, with a real shell: who reads from it, who hears its keys, and who has it afterwards.
+//! Tests for `leasehold lock` on a terminal with a real shell: input, keyboard signals and job control.
 
 use crate::support::pty::{Terminal, exec_shell_if_requested};
 use crate::support::{Cluster, eventually, path_with_binary};
@@ -12,7 +12,7 @@ fn open_terminal(cluster: &Cluster) -> Terminal {
     Terminal::open(&[("LEASEHOLD_ENDPOINTS", &cluster.endpoints), ("PATH", &path_with_binary())])
 }
 
-/// The shell reads and answers: the terminal is its own again. The sum is so that its echo is not the answer.
+/// Asserts that the shell reads and runs a command. The arithmetic distinguishes the output from the echoed input.
 fn assert_shell_has_terminal(terminal: &mut Terminal) {
     terminal.type_keys("echo back-$((40 + 2))\n");
     terminal.expect("back-42");
@@ -51,10 +51,10 @@ fn nested_lock_passes_terminal_to_inner_command_and_back() {
 fn command_runs_in_foreground_process_group() {
     let cluster = Cluster::start();
     let mut terminal = open_terminal(&cluster);
-    // Field 5 of stat is the process group, field 8 the foreground group of the terminal.
+    // Field 5 of `stat` is the process group, and field 8 is the terminal's foreground group.
     let script = "sh -c 'sleep 0.3; cut -d\" \" -f5,8 /proc/$$/stat; echo own-$$-'";
     terminal.type_keys(&format!("leasehold lock a -- {script}\n"));
-    // Its echo comes first, then the answer.
+    // The echoed input comes first, then the output.
     terminal.expect("own-$");
     terminal.expect("own-");
     terminal.expect("-\r");
@@ -76,7 +76,7 @@ fn ctrl_c_reaches_command_which_determines_exit_code() {
     assert_shell_has_terminal(&mut terminal);
 }
 
-/// Consul #4439, at the keyboard.
+/// The scenario of Consul #4439, with Ctrl-C from a terminal.
 #[test]
 fn ctrl_c_while_waiting_cancels_request() {
     let cluster = Cluster::start();
@@ -90,7 +90,7 @@ fn ctrl_c_while_waiting_cancels_request() {
     assert!(!terminal.screen_text().contains("\nran"), "{}", terminal.screen_text());
 }
 
-/// bash goes on with a script whose command has dealt with the signal.
+/// bash continues a script if the child handles SIGINT, so the wrapper must terminate with the signal.
 #[test]
 fn ctrl_c_while_waiting_aborts_enclosing_script() {
     let cluster = Cluster::start();
@@ -103,7 +103,7 @@ fn ctrl_c_while_waiting_aborts_enclosing_script() {
     assert!(!terminal.screen_text().contains("went-2"), "{}", terminal.screen_text());
 }
 
-/// Only the command's process group hears of it from the terminal.
+/// The terminal sends SIGINT only to the command's process group.
 #[test]
 fn ctrl_c_during_command_aborts_enclosing_script() {
     let cluster = Cluster::start();
@@ -118,7 +118,7 @@ fn ctrl_c_during_command_aborts_enclosing_script() {
     assert_eq!(cluster.holder_count("a"), 0);
 }
 
-/// There the command has no terminal, and hears of it from its wrapper.
+/// With stdout redirected, the command is not in the foreground, so it receives the signal through the wrapper.
 #[test]
 fn ctrl_c_during_redirected_command_aborts_enclosing_script() {
     let cluster = Cluster::start();
@@ -148,7 +148,7 @@ fn ctrl_z_stops_job_and_fg_resumes_it() {
     assert_eq!(cluster.holder_count("a"), 0);
 }
 
-/// A job that is stopped renews nothing.
+/// A stopped job cannot renew its lease.
 #[test]
 fn stopped_job_is_killed_as_lease_runs_out_and_fg_exits_76() {
     let cluster = Cluster::start();
@@ -183,7 +183,7 @@ fn background_command_stops_on_terminal_read_and_fg_resumes_it() {
     assert_shell_has_terminal(&mut terminal);
 }
 
-/// A pager behind the command needs the terminal more than the command does.
+/// A pager later in the pipeline needs the terminal more than the command does.
 #[test]
 fn other_processes_in_pipeline_keep_terminal() {
     let cluster = Cluster::start();
@@ -196,7 +196,7 @@ fn other_processes_in_pipeline_keep_terminal() {
     assert_shell_has_terminal(&mut terminal);
 }
 
-/// Its input is a pipe, and it asks at the terminal: it is given that when it does.
+/// The command's stdin is a pipe, so it gets the terminal only when it reads from `/dev/tty`.
 #[test]
 fn command_in_pipeline_gets_terminal_on_first_read() {
     let cluster = Cluster::start();
@@ -213,7 +213,7 @@ fn command_in_pipeline_gets_terminal_on_first_read() {
 fn terminal_settings_are_restored_after_lock_loss() {
     let cluster = Cluster::start();
     let mut terminal = open_terminal(&cluster);
-    // What switches the echo off and is killed cannot switch it on again.
+    // A command that turns off echo and is then killed cannot turn it back on.
     let script = "trap \"\" TERM; stty -echo; echo go-$((1 + 1)); while :; do sleep 0.02; done";
     terminal.type_keys(&format!("leasehold lock a -- sh -c '{script}'\n"));
     terminal.expect("go-2");

@@ -1,17 +1,17 @@
-//! What works without `leasehold lock NAME --` works with it: each line runs both ways, with the same result.
+//! Tests that `leasehold lock NAME --` is transparent: each script must give the same result with and without it.
 
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
 use crate::support::{Cluster, RunOutput, report_skipped, run};
 
-/// What is compared, and a script in which `$UNDER` stands before the command.
+/// Pairs of a description and a script, in which `$UNDER` precedes the command.
 const CASES: [(&str, &str); 21] = [
     ("its exit code", "$UNDER sh -c 'exit 3'"),
     ("no such program", "$UNDER /no/such/program 2>/dev/null; echo $?"),
     ("a file that is no program", "$UNDER /dev/null 2>/dev/null; echo $?"),
     ("its death by a signal of its own", "$UNDER sh -c 'kill -TERM $$'; echo $?"),
-    // The last digits: the C library ignores some signals of its own.
+    // Compare only the last digits of the mask, because the C library ignores some internal signals.
     (
         "what it ignores",
         "trap '' PIPE HUP USR1 TSTP; $UNDER sed -n 's/SigIgn:.*\\(.......\\)$/\\1/p; /SigBlk/p' /proc/self/status",
@@ -48,15 +48,14 @@ const CASES: [(&str, &str); 21] = [
     ),
     (
         "a container where nothing can be written",
-        // An empty file system over /tmp would hide a checkout that is there.
+        // Bind-mount /tmp rather than mounting a tmpfs over it, which would hide a checkout under /tmp.
         "unshare -m sh -c 'mount --rbind /tmp /tmp; for d in / /tmp; do mount -o remount,bind,ro $d; done; exec \"$@\"' - $UNDER sh -c 'exit 5'; echo $?",
     ),
 ];
 
-/// A program can give each of them a meaning.
 const CATCHABLE_SIGNALS: &str = "TERM HUP USR1 USR2 ALRM VTALRM PROF IO URG PWR ABRT WINCH";
 
-/// Sends each signal to the process that was started: to a command that has a meaning for it, and to one that has none.
+/// Sends signals to the started process, first with a command that traps them, then with one that does not.
 const SIGNAL_SCRIPT: &str = r#"
 for signal in $SIGNALS; do
   mkfifo ready
@@ -71,10 +70,10 @@ for signal in TERM HUP USR1 ALRM ABRT; do
 done 2>/dev/null
 "#;
 
-/// Runs a script in a folder of its own, with `under` in place of `$UNDER`.
+/// Runs a script in a temporary directory, with `$UNDER` set to `wrapper`.
 fn run_script(script: &str, wrapper: &str) -> RunOutput {
     let dir = tempfile::tempdir().unwrap();
-    // The shell splits `$UNDER` at spaces, and the path of the binary may have some.
+    // Use a symlink, because the shell splits `$UNDER` at spaces and the binary's path may contain some.
     symlink(env!("CARGO_BIN_EXE_leasehold"), dir.path().join("leasehold")).unwrap();
     let mut shell = Command::new("sh");
     shell.args(["-c", script]).env("UNDER", wrapper).env("SIGNALS", CATCHABLE_SIGNALS).current_dir(dir.path());

@@ -1,4 +1,4 @@
-//! The binary as people call it.
+//! End-to-end tests of the `leasehold` binary.
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 mod access;

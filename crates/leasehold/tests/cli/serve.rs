@@ -1,4 +1,4 @@
-//! `leasehold serve` and `dev` as processes: what they refuse, how they start, how they stop.
+//! Tests for the `leasehold serve` and `leasehold dev` processes: invalid settings, startup and shutdown.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -17,7 +17,7 @@ fn leasehold() -> Command {
     command
 }
 
-/// A node alone, on free ports.
+/// Builds the command for a single-node cluster on free ports.
 fn serve_command(data_dir: &Path) -> Command {
     serve_command_with_log_format("json", data_dir)
 }
@@ -30,14 +30,13 @@ fn serve_command_with_log_format(format: &str, data_dir: &Path) -> Command {
     command
 }
 
-/// Exit code, and what was said on stderr.
 fn exit_code_and_stderr(command: &mut Command) -> (i32, String) {
     let Output { status, stdout, stderr } = command.output().unwrap();
     assert!(stdout.is_empty(), "stdout is for data");
     (status.code().unwrap(), String::from_utf8(stderr).unwrap())
 }
 
-/// A running server, killed when the test ends.
+/// A running node, which is killed on drop.
 struct NodeProcess {
     child: Child,
     log: Option<BufReader<std::process::ChildStderr>>,
@@ -51,7 +50,7 @@ impl Drop for NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts it and returns once it has said so, with the fields of that line.
+    /// Starts the node and waits for its "node started" log line. Also returns the fields of that line.
     fn start(mut command: Command) -> (Self, serde_json::Value) {
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let log = child.stderr.take().map(BufReader::new);
@@ -66,7 +65,7 @@ impl NodeProcess {
         }
     }
 
-    /// Sends a signal; the exit code, and the rest of the log.
+    /// Sends `signal`, and returns the exit code and the rest of the log.
     fn stop_with_signal(&mut self, signal: Signal) -> (i32, String) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
         let mut rest = String::new();
@@ -84,7 +83,6 @@ pub(crate) fn http_get(address: &str, path: &str) -> String {
     response
 }
 
-/// Waits until the node takes calls.
 fn wait_until_ready(address: &str) {
     eventually_with_message(
         || http_get(address, "/readyz"),
@@ -94,7 +92,7 @@ fn wait_until_ready(address: &str) {
 
 #[test]
 fn exhausted_file_limit_is_reported_without_panic() {
-    // Enough for the shell to become the server, too few for its runtime.
+    // Enough file descriptors for the shell to exec the server, but too few for the runtime.
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 5; exec \"$0\" serve --node-id 1 --peers 1=127.0.0.1:1 --data-dir /nowhere"]);
     let (code, stderr) = exit_code_and_stderr(command.arg(env!("CARGO_BIN_EXE_leasehold")).stdin(Stdio::null()));
@@ -176,7 +174,7 @@ fn invalid_setting_error_names_setting() {
 fn node_becomes_ready_and_exits_cleanly_on_signal() {
     let dir = tempfile::tempdir().unwrap();
     for signal in [Signal::TERM, Signal::INT] {
-        // The second time on the data of the first.
+        // The second iteration reuses the data directory of the first.
         let (mut server, output) = NodeProcess::start(serve_command(&dir.path().join("node")));
         wait_until_ready(output["http"].as_str().unwrap());
         let (code, rest) = server.stop_with_signal(signal);
@@ -185,7 +183,7 @@ fn node_becomes_ready_and_exits_cleanly_on_signal() {
     }
 }
 
-/// A line that could not be written made whoever wrote it panic: the task that was to stop the node.
+/// A failed write to the log must not panic the task that shuts down the node.
 #[test]
 fn node_exits_cleanly_on_sigterm_after_stderr_is_closed() {
     let dir = tempfile::tempdir().unwrap();
@@ -196,7 +194,7 @@ fn node_exits_cleanly_on_sigterm_after_stderr_is_closed() {
     assert_eq!(server.child.wait().unwrap().code(), Some(0));
 }
 
-/// Sends inline commands, and reads so many lines of reply.
+/// Sends inline commands and reads `lines` lines of replies.
 fn send_redis_commands(address: &str, commands: &str, lines: usize) -> Vec<String> {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
@@ -248,7 +246,7 @@ fn two_processes_cannot_share_data_dir() {
     assert!(output.contains(&dir.path().display().to_string()), "{output}");
 }
 
-/// What a verb says on stdout and stderr.
+/// Runs a client subcommand and returns its stdout followed by its stderr.
 fn run_client(endpoint: &str, subcommand: &[&str]) -> String {
     let Output { stdout, stderr, .. } = leasehold().args(subcommand).args(["--endpoints", endpoint]).output().unwrap();
     String::from_utf8(stdout).unwrap() + &String::from_utf8(stderr).unwrap()

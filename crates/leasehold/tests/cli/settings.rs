@@ -1,5 +1,5 @@
-//! One environment file, read by a shell on one host and by `docker run --env-file` on another, which keeps quotes and
-//! blanks.
+//! Tests that an environment file has the same meaning whether it is read by a shell or by `docker run --env-file`,
+//! which keeps quotes and whitespace.
 
 use std::net::TcpListener;
 
@@ -40,7 +40,7 @@ fn quoted_namespace_flag_is_inherited_verbatim_by_command() {
     assert_eq!(output.json()["namespace"], name, "the client that the command runs looks where the lock is");
 }
 
-/// Starts a node as far as its folder, in `place`: it cannot listen.
+/// Runs `serve` in `working_dir` with an occupied port, so that it exits right after creating its data directory.
 fn serve_until_bind_fails(working_dir: &std::path::Path, data_dir: &str) -> RunOutput {
     let occupied = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = occupied.local_addr().unwrap().to_string();
@@ -77,7 +77,7 @@ fn data_dir_variable_is_cleaned_or_rejected() {
     }
 }
 
-/// Earlier versions made a folder with quotes in its name. What is in it is not left behind for an empty one.
+/// Earlier versions created a directory with literal quotes in its name. The node must not abandon it for an empty one.
 #[test]
 fn existing_data_dir_with_quotes_in_name_stays_in_use() {
     let working_dir = tempfile::tempdir().unwrap();

@@ -1,10 +1,10 @@
-//! How nodes end when they are told to.
+//! Tests for the graceful shutdown of nodes.
 
 use rustix::process::Signal;
 
 use crate::support::Cluster;
 
-/// Whoever reads the log for errors should find those that are some.
+/// An operator who searches the log for errors should find only real ones.
 #[test]
 fn graceful_shutdown_logs_no_errors() {
     for (start, signal) in [
@@ -14,7 +14,7 @@ fn graceful_shutdown_logs_no_errors() {
         (Cluster::start_three_nodes, Signal::INT),
     ] {
         let mut cluster = start();
-        // So that log time goes on, and there are entries on their way.
+        // Hold a lock, so that log time advances and entries are in flight.
         cluster.acquire("held");
         for log in cluster.stop_all_and_read_logs(signal) {
             assert!(log.contains("stopped") && !log.contains("ERROR"), "{signal:?}: {log}");

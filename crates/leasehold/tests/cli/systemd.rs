@@ -1,4 +1,4 @@
-//! What systemd hears from a node whose unit has `Type=notify`.
+//! Tests for the notifications sent to systemd under `Type=notify`.
 
 use std::io::IoSliceMut;
 use std::mem::MaybeUninit;
@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{BackgroundProcess, Cluster, TIMEOUT, leasehold};
 
-/// Systemd's end of the socket, and the node that tells it how it is.
+/// The receiving end of the notification socket, and the node that sends to it.
 struct FakeSystemd {
     socket: UnixDatagram,
     node: Child,
@@ -44,7 +44,7 @@ impl FakeSystemd {
         String::from_utf8(message[..length].to_vec()).unwrap()
     }
 
-    /// Reads on until a message has this line.
+    /// Reads messages until one contains `line`.
     fn wait_for_line(&self, line: &str) {
         while !self.next_message().lines().any(|message| message == line) {}
     }
@@ -73,7 +73,7 @@ fn node_notifies_systemd_of_ready_status_watchdog_and_stopping() {
     }
 }
 
-/// Otherwise nobody would start the second one.
+/// Otherwise the first start would block, and the operator would never start the second node.
 #[test]
 fn first_node_of_cold_start_notifies_ready_without_quorum() {
     let dir = tempfile::tempdir().unwrap();
@@ -88,7 +88,7 @@ fn first_node_of_cold_start_notifies_ready_without_quorum() {
     }
 }
 
-/// By default systemd listens to the main process of a service only. Under a lock the program is another one.
+/// By default, systemd accepts notifications only from the main process, which is the wrapper rather than the command.
 #[test]
 fn lock_relays_systemd_notifications_from_main_process() {
     let cluster = Cluster::start();

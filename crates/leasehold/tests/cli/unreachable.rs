@@ -1,4 +1,4 @@
-//! A cluster that cannot be used: every verb says the same of it, soon, with what to do next.
+//! Tests that every subcommand reports an unusable cluster promptly and consistently, with advice on what to do next.
 
 use std::net::TcpListener;
 
@@ -37,7 +37,7 @@ fn unresolvable_hostname_is_reported() {
     }
 }
 
-/// A node that waits for others: nothing was ever done there.
+/// The node is still waiting for its peers, so no request can have taken effect.
 #[test]
 fn unformed_cluster_error_reports_that_nothing_changed() {
     let cluster = Cluster::start_subset(1, 3, &[]);
@@ -73,7 +73,7 @@ fn misspelled_variable_warns_and_empty_namespace_flag_is_ignored() {
     let cluster = Cluster::start();
     let output = run(cluster.command(["ls"]).env("LEASEHOLD_NAMESPCE", "orders"));
     assert!(output.code == 0 && output.stderr.contains("did you mean LEASEHOLD_NAMESPACE?"), "{output:?}");
-    // Empty is what a script says that has not set its own.
+    // A script passes an empty namespace if its own variable is unset.
     let output =
         run(cluster.command(["acquire", "a", "--try", "--namespace", ""]).env("LEASEHOLD_NAMESPACE", "orders"));
     assert_eq!(output.code, 0, "{output:?}");

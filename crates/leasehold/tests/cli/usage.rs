@@ -1,4 +1,4 @@
-//! What the binary says without a cluster.
+//! Tests for help, usage errors and commands that have no cluster to connect to.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use leasehold_client::clock::Clock;
 
 use crate::support::{Cluster, leasehold, run};
 
-/// A port that nobody listens on: the lowest is for root's multiplexer, which nobody runs.
+/// Port 1 is reserved for TCPMUX, which is not used in practice.
 const CLOSED_ENDPOINT: &str = "127.0.0.1:1";
 
 #[test]
@@ -43,7 +43,7 @@ fn usage_errors_exit_64_with_empty_stdout() {
     }
 }
 
-/// Takes longer than 5 s: every verb waits for its time-out.
+/// Takes longer than 5 s: every subcommand waits for its timeout.
 #[test]
 fn commands_exit_69_promptly_without_cluster() {
     let subcommands = "acquire a | renew 0000000000000001 | release a 1 | release a 1 b 2 | get a | ls | check a 1 | lock a -- true \
@@ -65,7 +65,7 @@ fn commands_exit_69_promptly_without_cluster() {
     }
 }
 
-/// Takes longer than 5 s: every verb waits for its time-out.
+/// Takes longer than 5 s: every subcommand waits for its timeout.
 #[test]
 fn commands_exit_69_without_quorum() {
     let cluster = Cluster::start_subset(1, 3, &[]);

@@ -1,4 +1,4 @@
-//! The last known addresses of hosts.
+//! A cache of the last known addresses of each host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,11 +16,11 @@ use super::race::first_success;
 use super::system::SystemResolver;
 use super::{Resolve, ResolveError, parse_ip_literal, split_host_port};
 
-/// How long an address may be silent before the next one of the host is tried, too.
+/// How long a connection attempt may be pending before the host's next address is tried concurrently.
 const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(50);
-/// For so long a result counts as new, and the host is not looked up again.
+/// How long a lookup result is reused before the host is resolved again.
 const LOOKUP_TTL: Duration = Duration::from_millis(500);
-/// When so many hosts are known, those that nobody connects to are forgotten.
+/// When the cache reaches this size, hosts that are not in use are evicted.
 const HOSTS_MAX: usize = 1_000;
 
 /// Opens connections to hosts at their last known addresses. Cheap to clone.
@@ -43,16 +43,17 @@ impl Default for AddressCache {
 }
 
 impl AddressCache {
-    /// Returns a cache that looks hosts up with `resolver`.
+    /// Creates a cache that resolves hosts with `resolver`.
     #[must_use]
     pub fn new(resolver: Arc<dyn Resolve>) -> Self {
         Self { resolver, hosts: Arc::default() }
     }
 
-    /// Connects to `HOST:PORT`; `open` connects to one address.
+    /// Connects to `HOST:PORT`, calling `open` for each address that it tries.
     ///
-    /// It looks the host up, and waits for that only if no address is known. If the known ones are silent, it goes on to
-    /// those that the look-up finds. If they refuse, it fails at once: the next call uses what was found by then.
+    /// Starts a lookup, but waits for it only if no address is cached. If the cached addresses do not respond, any new
+    /// ones from the lookup are tried as well. If they refuse the connection while the lookup is running, the call
+    /// fails immediately, and a later call uses the lookup's result.
     pub async fn connect<S, F>(&self, address: &str, open: impl Fn(SocketAddr) -> F) -> io::Result<S>
     where
         F: Future<Output = io::Result<S>>,
@@ -81,7 +82,7 @@ impl AddressCache {
         }
     }
 
-    /// Looks the host of `HOST:PORT` up, and waits for that. Connections go where its name leads from then on.
+    /// Resolves the host of `HOST:PORT` and waits for the result. Subsequent connections use the new addresses.
     pub async fn look_up(&self, address: &str) -> io::Result<()> {
         if parse_ip_literal(address).is_none() {
             self.get_or_insert_host(split_host_port(address)?.0).wait_for_lookup(&self.resolver).await?;
@@ -108,7 +109,7 @@ impl AddressCache {
         self.hosts.lock().get(&name).map(|host| read(&host.state.borrow()))
     }
 
-    /// Returns the hosts with known addresses.
+    /// Returns the cached addresses of each host that has any.
     #[must_use]
     pub fn known(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
         let hosts = self.hosts.lock();
@@ -117,7 +118,7 @@ impl AddressCache {
         known.filter(|(_, addresses): &(_, BTreeSet<IpAddr>)| !addresses.is_empty()).collect()
     }
 
-    /// Takes over what an earlier process knew.
+    /// Seeds the cache with addresses saved by an earlier process.
     pub fn remember(&self, known: BTreeMap<String, BTreeSet<IpAddr>>) {
         for (name, addresses) in known {
             self.get_or_insert_host(&name).state.send_if_modified(|known| {
@@ -148,24 +149,24 @@ struct Host {
 
 #[derive(Default)]
 struct HostState {
-    /// From the last look-up that found any.
+    /// The result of the last successful lookup.
     addresses: Vec<IpAddr>,
-    /// Those that did not answer when a later one did. They are tried last, and only while the others are silent: if
-    /// those refuse, the host is there.
+    /// Addresses that did not respond although a later one did. They are tried last, and only while the others are
+    /// unresponsive, because a refused connection already shows that the host is up.
     slow_addresses: BTreeSet<IpAddr>,
     lookup: LookupState,
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
 enum LookupState {
-    /// There is no new result.
+    /// No lookup is running, and there is no fresh result.
     #[default]
     Idle,
     Running,
     Done(Result<(), ResolveError>),
 }
 
-/// Notes that a look-up has ended, also if its runtime ends before it.
+/// Resets the lookup state to `Idle` on drop, even if the runtime shuts down during the lookup.
 struct LookupGuard<'a>(&'a Host);
 
 impl Drop for LookupGuard<'_> {
@@ -175,7 +176,7 @@ impl Drop for LookupGuard<'_> {
 }
 
 impl Host {
-    /// Begins to look the host up, unless that is under way or has just been done.
+    /// Starts a lookup unless one is running or the last result is still fresh.
     fn start_lookup(self: &Arc<Self>, resolver: &Arc<dyn Resolve>) {
         let should_start = self.state.send_if_modified(|state| {
             let should_start = state.lookup == LookupState::Idle;
@@ -191,7 +192,7 @@ impl Host {
             let found = found.await;
             host.state.send_modify(|state| {
                 state.lookup = LookupState::Done(found.as_ref().map(|_| ()).map_err(|error| *error));
-                // A name that is gone may come back, and its host may still be there.
+                // Keep the old addresses on failure: the name may reappear, and the host may still be reachable.
                 state.addresses = found.unwrap_or_else(|_| std::mem::take(&mut state.addresses));
             });
             tokio::time::sleep(LOOKUP_TTL).await;
@@ -202,7 +203,6 @@ impl Host {
         self.state.borrow().lookup == LookupState::Running
     }
 
-    /// Waits for the result of the look-up.
     async fn wait_for_lookup(self: &Arc<Self>, resolver: &Arc<dyn Resolve>) -> Result<Vec<IpAddr>, ResolveError> {
         let mut changes = self.state.subscribe();
         loop {
@@ -258,8 +258,8 @@ impl Host {
     }
 }
 
-/// Orders the errors of several addresses by how much they say about the host. It refuses connections only if no address
-/// failed in another way, but an address that this machine cannot reach at all says nothing.
+/// Ranks the errors from a host's addresses by how informative they are. "Connection refused" is reported only if no
+/// address failed differently, ignoring addresses that this machine has no route to.
 fn error_priority(error: &io::Error) -> u8 {
     match error.kind() {
         io::ErrorKind::NetworkUnreachable | io::ErrorKind::AddrNotAvailable => 0,
@@ -278,7 +278,7 @@ mod tests {
     use super::super::tests::parse_ips;
     use super::*;
 
-    /// What look-ups find from now on. None: they take for ever.
+    /// The result that lookups return. With `None`, they hang.
     type LookupResponse = Option<Result<Vec<IpAddr>, ResolveError>>;
 
     struct FakeResolver(watch::Sender<LookupResponse>);
@@ -290,13 +290,13 @@ mod tests {
         }
     }
 
-    /// A host with these addresses.
     fn cache_resolving_to(texts: &[&str]) -> (Arc<FakeResolver>, AddressCache) {
         let resolver = Arc::new(FakeResolver(watch::Sender::new(Some(Ok(parse_ips(texts))))));
         (Arc::clone(&resolver), AddressCache::new(resolver))
     }
 
-    /// Where a connection comes about. At 10.0.0.1 there is a host, 10.0.1.1 refuses, and all others are silent.
+    /// Connects over a fake network and returns the address reached. 10.0.0.1 and ::1 accept, 10.0.1.1 refuses, and all
+    /// others never respond.
     async fn try_connect(cache: &AddressCache, address: &str) -> Result<String, io::ErrorKind> {
         let open = |address: SocketAddr| match address.ip().to_string().as_str() {
             "10.0.0.1" | "::1" => async move { Ok(address.to_string()) }.boxed(),

@@ -1,8 +1,8 @@
-//! The addresses of hosts.
+//! Host name resolution.
 //!
-//! A look-up can take seconds while a name server is down. So a connection goes to the last known addresses of its host,
-//! and the look-up runs beside it ([`AddressCache`]). Names are resolved here (`glibc`) and not by the C library, which
-//! would block a thread, and which a static program cannot use on every machine.
+//! A lookup can take seconds while a name server is down, so connections use the host's last known addresses while the
+//! lookup runs in the background ([`AddressCache`]). The `glibc` module resolves names instead of the C library, which
+//! would block a thread and which a statically linked binary cannot use on every machine.
 
 mod cache;
 #[cfg(target_os = "linux")]
@@ -23,17 +23,17 @@ pub use self::cache::AddressCache;
 pub(crate) use self::literal::parse_ip_literal;
 use self::system::SystemResolver;
 
-/// The kernel lowers this to its limit, `net.core.somaxconn`. When a node dies, its clients reconnect at once, and each
-/// one that does not fit into the backlog waits a second for its SYN to be resent. Tokio's default is 128.
+/// The kernel caps this at `net.core.somaxconn`. When a node dies, its clients all reconnect at the same time, and each
+/// one that overflows the backlog waits a second for its SYN to be retransmitted. Tokio's default is 128.
 const LISTEN_BACKLOG: i32 = i32::MAX;
 
-/// Finds the addresses of hosts.
+/// A host name resolver.
 pub trait Resolve: Send + Sync + 'static {
-    /// Returns the addresses of a host, at least one, with those to try first at the beginning.
+    /// Returns at least one address for `host`, in order of preference.
     fn resolve(&self, host: String) -> BoxFuture<'static, Result<Vec<IpAddr>, ResolveError>>;
 }
 
-/// Why a host has no address.
+/// The reason why a host name could not be resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResolveError {
     /// There is no such name, or it has no address.
@@ -63,7 +63,7 @@ impl From<ResolveError> for io::Error {
 }
 
 impl ResolveError {
-    /// Returns the error among the causes of another one.
+    /// Searches the source chain of `error` for a `ResolveError`.
     #[must_use]
     pub fn find(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         std::iter::successors(Some(error), |error| error.source())
@@ -77,7 +77,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     AddressCache::default().connect(address, TcpStream::connect).await
 }
 
-/// Listens on `HOST:PORT`, on the first address of the host that this machine has.
+/// Listens on `HOST:PORT`, using the first of the host's addresses that can be bound.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
     let addresses: Vec<SocketAddr> = match parse_ip_literal(address) {
         Some(address) => vec![address],
@@ -96,7 +96,7 @@ fn split_host_port(address: &str) -> io::Result<(&str, u16)> {
     parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not HOST:PORT")))
 }
 
-/// Returns whether a name always stands for this machine (RFC 6761).
+/// Returns whether `host` is `localhost` or a subdomain of it (RFC 6761).
 pub(crate) fn is_localhost(host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
     host == "localhost" || host.ends_with(".localhost")

@@ -1,12 +1,12 @@
-//! Attempts that begin one after the other, of which the first success counts.
+//! Races staggered attempts and returns the first success.
 
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-/// Returns the first success and its position in `inputs`. An attempt begins when another one has failed, or when the
-/// one before it has taken `patience`. Once the first `decisive` attempts have failed, it returns the errors so far.
+/// Returns the first success and its position in `inputs`. The next attempt starts when one fails or `attempt_delay`
+/// after the previous one started. Once the first `primary_count` attempts have all failed, returns the errors so far.
 pub(super) async fn first_success<I, T, E, F>(
     inputs: &[I],
     primary_count: usize,

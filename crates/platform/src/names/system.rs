@@ -1,4 +1,4 @@
-//! Resolves host names with the configuration of this machine.
+//! Resolves host names using the system configuration.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -19,7 +19,8 @@ impl Resolve for SystemResolver {
     fn resolve(&self, host: String) -> BoxFuture<'static, Result<Vec<IpAddr>, ResolveError>> {
         async move {
             let mut addresses = match files_and_dns(&host).await {
-                // The C library would block a thread on the same silent servers.
+                // Skip the fallback after a timeout: the C library would block a thread on the same unresponsive
+                // servers.
                 Err(error) if error != ResolveError::Unanswered => resolve_with_libc(&host).await.ok_or(error)?,
                 result => result?,
             };
@@ -30,7 +31,7 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// Other systems keep their DNS settings elsewhere, so their C library does the lookup.
+/// Other systems store their DNS settings elsewhere, so lookups are left to their C library.
 #[cfg(not(target_os = "linux"))]
 async fn files_and_dns(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     if super::is_localhost(host) { Ok(LOOPBACK_ADDRESSES.to_vec()) } else { Err(ResolveError::Unknown) }
@@ -42,13 +43,14 @@ async fn resolve_with_libc(host: &str) -> Option<Vec<IpAddr>> {
     Some(tokio::net::lookup_host((host, 0)).await.ok()?.map(|address| address.ip()).collect())
 }
 
-/// A static glibc would load the machine's NSS modules, which can crash it if they were built for another version.
+/// Disabled in static builds: glibc would load the machine's NSS modules, which can crash the process if they were
+/// built for a different glibc version.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 async fn resolve_with_libc(_: &str) -> Option<Vec<IpAddr>> {
     None
 }
 
-/// Orders the address families as the C library does. A listener binds the first address that it can.
+/// Orders address families as the C library does. The order matters because a listener binds the first usable address.
 fn family_rank(address: &IpAddr) -> u8 {
     match address {
         IpAddr::V6(address) if address.is_unique_local() => 2,

@@ -1,4 +1,4 @@
-//! Connections whose calls name their client by its token.
+//! Bearer token authentication for gRPC clients.
 
 use std::fmt;
 
@@ -11,10 +11,10 @@ use tonic::{Request, Status};
 use super::{Dialer, is_loopback};
 use crate::token::{AccessToken, TokenSource};
 
-/// A connection whose calls bring the token of their client, if it has one.
+/// A channel that attaches the client's access token, if any, to each request.
 pub type AuthChannel = InterceptedService<Channel, Bearer>;
 
-/// Puts the token into the metadata of calls.
+/// An interceptor that adds the access token to the request metadata.
 #[derive(Clone, Default)]
 pub struct Bearer(Option<BearerToken>);
 
@@ -32,13 +32,13 @@ impl fmt::Debug for Bearer {
 }
 
 impl Dialer {
-    /// Returns a dialer for a client that names itself by a token.
+    /// Returns a dialer that authenticates with `token`.
     #[must_use]
     pub fn naming(self, token: TokenSource) -> Self {
         Self { token: Some(token), ..self }
     }
 
-    /// Refuses an address to which the token of this client would go in the clear.
+    /// Returns an error if the access token would be sent to `address` in plaintext. Loopback addresses are exempt.
     pub fn check_token_for(&self, address: &str) -> Result<(), String> {
         let is_safe = || is_loopback(address) || self.dial.is_encrypted();
         if self.token.is_none() || is_safe() {
@@ -50,7 +50,7 @@ impl Dialer {
         ))
     }
 
-    /// Returns what names this client in its calls to an address. An error says why the token must not go there.
+    /// Returns the interceptor that authenticates requests to `address`, or an error if the token cannot be sent there.
     pub fn bearer(&self, address: &str) -> Result<Bearer, String> {
         self.check_token_for(address).map_err(|reason| format!("the token {reason}"))?;
         let Some(source) = self.token.clone() else { return Ok(Bearer::default()) };
@@ -64,7 +64,7 @@ impl Dialer {
 }
 
 impl Bearer {
-    /// Looks whether the client has another token by now, in its file.
+    /// Rereads the token file and returns whether the token has changed.
     #[must_use]
     pub fn is_replaced(&self) -> bool {
         self.0.as_ref().is_some_and(|credential| credential.source.now() != credential.token)

@@ -15,14 +15,14 @@ use super::tls_dial::as_tls_error;
 use super::{ByteStream, Connector, Dial, Dialer};
 use crate::tls::describe_tls_error;
 
-/// An HTTP/2 server begins with a frame of this type, which is the frame's fourth byte.
+/// The type of the SETTINGS frame, which an HTTP/2 server sends first. The type is a frame's fourth byte.
 const SETTINGS_FRAME_TYPE: u8 = 4;
 /// The first byte of a TLS alert.
 const TLS_ALERT: u8 = 0x15;
-/// The most bytes of an HTTP/1 status line that are kept.
+/// The maximum number of bytes kept from an HTTP/1 status line.
 const STATUS_LINE_BYTES_MAX: usize = 80;
 
-/// Why a connection failed before the server began to speak HTTP/2.
+/// The reason why a connection failed before the server sent any HTTP/2.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EarlyFailure {
     /// The server responded in HTTP/1 with this status, such as `502 Bad Gateway`.
@@ -42,7 +42,7 @@ pub enum EarlyFailure {
 pub struct Diagnosis(Arc<Mutex<Option<EarlyFailure>>>);
 
 impl Diagnosis {
-    /// Returns `None` while the server is silent, and once it has responded in HTTP/2.
+    /// Returns the failure, or `None` if the server has not responded yet or has responded in HTTP/2.
     #[must_use]
     pub fn failure(&self) -> Option<EarlyFailure> {
         self.0.lock().clone()
@@ -50,7 +50,7 @@ impl Diagnosis {
 }
 
 impl Dialer {
-    /// Like [`Self::connect`], and records in `diagnosis` why the connection fails.
+    /// Like [`Self::connect`], but records the cause of a connection failure in `diagnosis`.
     pub async fn connect_diagnosed(
         &self,
         endpoint: &Endpoint,
@@ -93,7 +93,7 @@ impl DiagnosedStream {
         }
     }
 
-    /// A write can fail before the response that explains the failure has been read.
+    /// Reads the response after a failed write, because it may explain the failure and may not have been read yet.
     fn diagnose_failed_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if self.pending.is_some() && matches!(written, Poll::Ready(Err(_))) {
             let mut response = [0; STATUS_LINE_BYTES_MAX];

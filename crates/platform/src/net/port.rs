@@ -1,5 +1,5 @@
-//! Ports that take TLS. The first byte of a connection tells whether it is encrypted, so old and new clients can share
-//! a port while a cluster is converted.
+//! TLS for listening ports. The first byte of a connection shows whether it is encrypted, so plaintext and TLS clients
+//! can share a port while a cluster migrates to TLS.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -26,32 +26,31 @@ use tokio_rustls::server::TlsStream;
 use super::tls_dial::ensure_still_trusted;
 use crate::tls::{NodeTls, Protocol, VerifiedChain};
 
-/// The first byte of each connection with TLS. No other protocol of a node begins with it.
+/// The first byte of every TLS connection. No other protocol that a node serves starts with it.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;
-/// How long a handshake may take. Each runs in the task of its connection, so a slow one holds up no other.
+/// Each handshake runs in its connection's task, so a slow one does not block the others.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a refused client may take to read why.
+/// How long a rejected client has to read the rejection.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What refused clients are told. Errors of clients are recognised by it.
+/// The message sent to rejected plaintext clients. Clients match on this text to recognize the error.
 pub(super) const TLS_REQUIRED_MESSAGE: &str = "this port takes only TLS";
 
-/// What a port does with a connection that is not encrypted.
+/// The policy for unencrypted connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Plaintext {
-    /// It is served, and counted.
+    /// Serve them, and count them in a metric.
     #[default]
     Taken,
-    /// It is told to use TLS.
+    /// Reject them with a message that TLS is required.
     Refused,
 }
 
-/// How the ports of a node are protected. It is cheap to clone.
+/// The TLS settings of a node's ports. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Security {
-    /// The certificate, and who is trusted.
+    /// The node's certificate and trust roots.
     pub tls: NodeTls,
-    /// What becomes of other connections.
     pub plaintext: Plaintext,
     /// See [`Self::shut_out_plain_peers`].
     peers_require_tls: Arc<AtomicBool>,
@@ -67,38 +66,37 @@ impl PartialEq for Security {
 impl Eq for Security {}
 
 impl Security {
-    /// Returns the protection of ports with this certificate.
     #[must_use]
     pub fn new(tls: NodeTls, plaintext: Plaintext) -> Self {
         Self { tls, plaintext, peers_require_tls: Arc::default(), plaintext_counts: Arc::default() }
     }
 
-    /// Sets whether other nodes are shut out without TLS, also where `plaintext` is taken. Connections that are open
-    /// end with their next message. Returns whether that is a change.
+    /// Sets whether peers must use TLS even if `plaintext` allows unencrypted connections. Open plaintext connections
+    /// from peers fail on their next read or write. Returns whether the setting changed.
     pub fn shut_out_plain_peers(&self, shut_out: bool) -> bool {
         self.plaintext == Plaintext::Taken && self.peers_require_tls.swap(shut_out, Ordering::Relaxed) != shut_out
     }
 
-    /// Returns whether nodes talk to each other without TLS, where one of them has none.
+    /// Returns whether peer connections may fall back to plaintext when one side has no TLS.
     pub(super) fn allows_plaintext_peers(&self) -> bool {
         self.plaintext == Plaintext::Taken && !self.peers_require_tls.load(Ordering::Relaxed)
     }
 
-    /// Returns that of one port. `door` is its name in metrics.
+    /// Returns the settings for one port. `api` is its label in metrics.
     #[must_use]
     pub fn port(&self, protocol: Protocol, api: &'static str) -> SecuredPort {
         self.plaintext_counts.lock().entry(api).or_default();
         SecuredPort { security: self.clone(), protocol, api }
     }
 
-    /// Returns how many connections have come without TLS, by door.
+    /// Returns the number of plaintext connections received, per API.
     #[must_use]
     pub fn plaintext_connections(&self) -> Vec<(&'static str, u64)> {
         self.plaintext_counts.lock().iter().map(|(api, count)| (*api, *count)).collect()
     }
 }
 
-/// The protection of one port.
+/// The TLS settings of one port.
 #[derive(Debug, Clone)]
 pub struct SecuredPort {
     security: Security,
@@ -107,12 +105,13 @@ pub struct SecuredPort {
 }
 
 impl SecuredPort {
-    /// Finds out what the client speaks, and does the handshake. The client speaks first in all protocols of a node.
+    /// Detects whether the client uses TLS and, if so, performs the handshake. This relies on the client sending first,
+    /// which it does in every protocol that a node serves.
     pub async fn open(self, tcp: TcpStream) -> io::Result<Socket> {
         self.open_as(tcp, |tcp| tcp).await
     }
 
-    /// The same, with a carrier that the caller makes of the connection over TCP.
+    /// Like `open`, but wraps the TCP stream with `carrier`.
     pub async fn open_as<S>(self, mut tcp: TcpStream, carrier: impl FnOnce(TcpStream) -> S) -> io::Result<Socket<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -128,7 +127,8 @@ impl SecuredPort {
         if !is_eof {
             *self.security.plaintext_counts.lock().entry(self.api).or_default() += 1;
         }
-        // Probes and scrapers have no certificates, so the HTTP port decides by what is asked.
+        // Probes and metrics scrapers have no certificates, so the HTTP port accepts plaintext here and decides per
+        // request.
         if is_eof || self.allows_plaintext() {
             return Ok(Socket::Plain(carrier(tcp)));
         }
@@ -136,7 +136,7 @@ impl SecuredPort {
         let send_rejection = async {
             tcp.write_all(&rejection).await?;
             tcp.shutdown().await?;
-            // What the client has sent is read, or it would see a reset in place of the refusal.
+            // Drain the client's input. Otherwise it would get a TCP reset instead of the rejection.
             tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await
         };
         let _sent = timeout(REJECTION_TIMEOUT, send_rejection).await;
@@ -151,8 +151,8 @@ impl SecuredPort {
         }
     }
 
-    /// Returns whether the client has proved that it could be a node of the cluster: it has the secret, or a
-    /// certificate of the own authority that names a node. Only the port for gRPC asks for that.
+    /// Returns whether the client presented node credentials: a certificate issued from the cluster secret, or one from
+    /// the custom CA that names a node. Of the client ports, only gRPC requests a certificate.
     pub fn proves_secret<S>(&self, socket: &Socket<S>) -> bool {
         self.verified_chain(socket).is_some()
     }
@@ -163,30 +163,28 @@ impl SecuredPort {
     }
 }
 
-/// A refusal that the libraries of a protocol show to their users.
+/// Returns a rejection in a form that the protocol's client libraries show to their users.
 fn tls_required_response(protocol: Protocol) -> Vec<u8> {
     if protocol == Protocol::Redis {
         return format!("-ERR {TLS_REQUIRED_MESSAGE}: connect with rediss:// and the cluster's CA certificate\r\n")
             .into_bytes();
     }
     let text = format!("{TLS_REQUIRED_MESSAGE}: configure the client with the cluster secret or CA certificate");
-    // Empty settings, then GOAWAY with the reason INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).
+    // An empty SETTINGS frame, then GOAWAY with the code INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).
     let length = u8::try_from(8 + text.len()).unwrap_or(u8::MAX);
     let frames = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xc];
     [&frames[..], text.as_bytes()].concat()
 }
 
-/// A connection over TCP, encrypted or not.
+/// A TCP connection, with or without TLS.
 #[derive(Debug)]
 pub enum Socket<S = TcpStream> {
-    /// Without TLS.
     Plain(S),
-    /// With TLS.
     Encrypted(Box<TlsStream<S>>),
 }
 
 impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    /// Returns what carries the bytes.
+    /// Returns the underlying transport.
     #[must_use]
     pub fn carrier(&self) -> &S {
         match self {
@@ -195,14 +193,15 @@ impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
     }
 
-    /// Returns the socket of TCP.
+    /// Returns the underlying TCP stream.
     #[must_use]
     pub fn tcp(&self) -> &TcpStream {
         self.carrier().borrow()
     }
 
-    /// Asks the kernel how many bytes have come that were not read; with TLS, these may be none of the client's own.
-    /// `Some(0)`: the client has ended its sending side. `None`: nothing has come.
+    /// Checks for unread input without consuming it. Returns `None` if there is none, `Some(0)` if the client has
+    /// closed its sending side, and a positive count otherwise. With TLS, the pending bytes may not be application
+    /// data.
     pub fn unread(&mut self) -> io::Result<Option<usize>> {
         if let Self::Encrypted(stream) = self {
             let state = stream.get_mut().1.process_new_packets().map_err(io::Error::other)?;
@@ -219,9 +218,9 @@ impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
     }
 
-    /// Reads what has come, without waiting. `None`: nothing has.
+    /// Reads the available input without waiting. Returns `None` if there is none.
     pub fn try_read(&mut self, buf: &mut impl BufMut) -> io::Result<Option<usize>> {
-        // Otherwise a task that has done much would be told that nothing has come.
+        // Without `unconstrained`, a task that has used up its Tokio budget would see no input.
         unconstrained(self.read_buf(buf)).now_or_never().transpose()
     }
 }
@@ -231,8 +230,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Socket<S> {
         match &mut *self {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
             Self::Encrypted(stream) => match ready!(Pin::new(stream).poll_read(cx, buf)) {
-                // Many clients end TCP without a word of TLS before. All protocols here know by themselves what is
-                // whole.
+                // Many clients close the connection without a TLS `close_notify`. Every protocol here has its own
+                // framing, so truncation is detected anyway.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
                 read => Poll::Ready(read),
             },
@@ -278,12 +277,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     }
 }
 
-/// Whether a connection is encrypted, and what its client has proved. The first request on the connection comes after
-/// that is known.
+/// Whether a connection is encrypted and whether its client has the cluster secret. Both are set before the first
+/// request is read.
 #[derive(Debug, Clone, Default)]
 pub struct TlsStatus(Arc<HandshakeOutcome>);
 
-/// What came out of a handshake.
 #[derive(Debug, Default)]
 struct HandshakeOutcome {
     is_encrypted: AtomicBool,
@@ -291,13 +289,12 @@ struct HandshakeOutcome {
 }
 
 impl TlsStatus {
-    /// Returns whether it is encrypted.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.0.is_encrypted.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the client has proved that it has the secret: see [`SecuredPort::proves_secret`].
+    /// Returns whether the client proved that it has the cluster secret. See [`SecuredPort::proves_secret`].
     #[must_use]
     pub fn has_cluster_secret(&self) -> bool {
         self.0.has_cluster_secret.load(Ordering::Relaxed)
@@ -313,7 +310,7 @@ impl TlsStatus {
     }
 }
 
-/// An accepted connection that opens itself when it is first used, in the task that serves it.
+/// An accepted connection that performs its handshake on first use, in the task that serves it.
 pub(super) struct LazySocket {
     port: SecuredPort,
     state: HandshakeState,
@@ -321,7 +318,7 @@ pub(super) struct LazySocket {
 
 enum HandshakeState {
     Opening(BoxFuture<'static, io::Result<(Socket, Option<VerifiedChain>)>>),
-    /// With what the client has proved.
+    /// The socket, and the client's certificate chain if it is that of a node.
     Open(Socket, Option<VerifiedChain>),
 }
 
@@ -342,7 +339,7 @@ impl LazySocket {
             let (stream, verified_chain) = match ready!(opening.as_mut().poll(cx)) {
                 Ok(opened) => opened,
                 Err(error) => {
-                    // A server may go on with the other direction, and gets the same answer there.
+                    // The server may still poll the other direction, which must fail with the same error.
                     let kind = error.kind();
                     *opening = async move { Err(kind.into()) }.boxed();
                     return Poll::Ready(Err(error));
@@ -377,7 +374,7 @@ impl AsyncWrite for LazySocket {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
             HandshakeState::Open(stream, _) => Pin::new(stream).poll_flush(cx),
-            // Nothing was written yet.
+            // Nothing has been written yet.
             HandshakeState::Opening(_) => Poll::Ready(Ok(())),
         }
     }
@@ -385,7 +382,7 @@ impl AsyncWrite for LazySocket {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
             HandshakeState::Open(stream, _) => Pin::new(stream).poll_shutdown(cx),
-            // The client has said nothing, so there is nothing to end in order.
+            // The connection has not been opened yet, so there is nothing to shut down gracefully.
             HandshakeState::Opening(_) => Poll::Ready(Ok(())),
         }
     }

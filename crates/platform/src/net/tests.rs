@@ -1,4 +1,4 @@
-//! TLS between real sockets.
+//! TLS tests over real sockets.
 
 use std::future::pending;
 use std::path::Path;
@@ -10,7 +10,6 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::tls::{CertificateFiles, ClientTls, ClusterSecret, NodeTls, Protocol, ca_certificates_pem};
 
-/// Everything that a test waits for must happen within this time.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn new_secret() -> ClusterSecret {
@@ -21,8 +20,8 @@ fn node_security(secret: &ClusterSecret, plaintext: Plaintext) -> Security {
     Security::new(NodeTls::of_secrets(std::slice::from_ref(secret), Vec::new()).unwrap(), plaintext)
 }
 
-/// A port that opens connections, and sends back what comes on those that open. Without protection, it ends those that
-/// begin with something else than `PRI`, as a server of HTTP/2 does.
+/// Starts a server that echoes four bytes on each connection, and returns its address. Without TLS settings, it closes
+/// connections that do not start with `P` (as in `PRI`), like an HTTP/2 server.
 async fn start_echo_server(secured_port: Option<SecuredPort>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -52,7 +51,7 @@ async fn start_echo_server(secured_port: Option<SecuredPort>) -> String {
     address
 }
 
-/// What a dialer gets back for a word, or why not.
+/// Sends `PING` and returns the response or the error message.
 async fn ping(dialer: &Dialer, address: &str) -> Result<[u8; 4], String> {
     let dial = dialer.dial.dial(address.to_owned());
     let round_trip = async {
@@ -101,14 +100,14 @@ async fn tls_accepts_underscores_and_numeric_forms_in_host_names() {
     }
 }
 
-/// The dialer of a client that has only the public half of a secret.
+/// Returns the dialer of a client that has the secret's CA certificate but not the secret.
 fn ca_only_dialer(secret: &ClusterSecret) -> Dialer {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), ca_certificates_pem(std::slice::from_ref(secret)).unwrap()).unwrap();
     Dialer::tcp().encrypted(&ClientTls::of_authority_file(file.path()).unwrap())
 }
 
-/// Whether a port for clients takes one that dials so for an owner of the secret.
+/// Returns whether `port` recognizes a client that uses `dialer` as having the cluster secret.
 async fn is_authenticated_by_secret(port: SecuredPort, dialer: &Dialer) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -232,7 +231,6 @@ async fn plaintext_peers_can_be_rejected_without_affecting_clients() {
     assert_eq!(ping(&Dialer::between_peers(&security), &old).await.as_ref(), Ok(b"PING"));
 }
 
-/// An authority for certificates.
 struct TestCa {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -247,7 +245,7 @@ impl TestCa {
         Self { pem, issuer: Issuer::new(authority, key) }
     }
 
-    /// Writes a certificate for this name and this machine, with its key and the authority.
+    /// Writes a certificate for `name` and 127.0.0.1, its key, and the CA certificate.
     fn issue_certificate(&self, dir: &Path, name: &str, expiry_year: i32) -> CertificateFiles {
         let mut params = CertificateParams::new(vec![name.to_owned(), "127.0.0.1".to_owned()]).unwrap();
         params.not_after = date_time_ymd(expiry_year, 1, 1);
@@ -308,7 +306,7 @@ async fn connection_fails_once_peer_secret_is_no_longer_trusted() {
         |written: io::Result<()>| written.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
     stream.write_all(b"PI").await.unwrap();
 
-    // While the file is being written, the old secret counts.
+    // The old secret stays in effect while the file is partially written.
     std::fs::write(&file, "leasehold-").unwrap();
     assert_eq!(own.tls.secrets(), [old.name()]);
     std::fs::write(&file, format!("{}\n{}\n", new.line(), old.line())).unwrap();

@@ -1,4 +1,4 @@
-//! Opens connections with TLS.
+//! Outgoing TLS connections.
 
 use std::io;
 use std::pin::Pin;
@@ -20,20 +20,20 @@ use crate::names::{AddressCache, parse_ip_literal};
 use crate::tls::{ClientTls, NodeTls, VerifiedChain, describe_tls_error};
 
 impl Dialer {
-    /// Returns a dialer that encrypts its connections, and goes on only with a node that `tls` trusts.
+    /// Returns a dialer that uses TLS and only accepts nodes that `tls` trusts.
     #[must_use]
     pub fn encrypted(self, tls: &ClientTls) -> Self {
         Self { dial: Arc::new(ClientTlsDial(tls.clone(), self.hosts.clone())), ..self }
     }
 
-    /// Returns a dialer that opens nothing, and says why.
+    /// Returns a dialer that fails every connection with the given message.
     #[must_use]
     pub fn unusable(self, reason: String) -> Self {
         Self { dial: Arc::new(FailingDial(reason)), ..self }
     }
 
-    /// Returns the dialer of a node for its peers. Unless plaintext is refused, it takes it from peers that have no TLS
-    /// yet.
+    /// Returns the dialer that a node uses for its peers. If plaintext is allowed, it falls back to plaintext for peers
+    /// that do not use TLS yet.
     #[must_use]
     pub fn between_peers(security: &Security) -> Self {
         let hosts = AddressCache::default();
@@ -49,7 +49,7 @@ impl Dialer {
     }
 }
 
-/// How a client connects.
+/// Dials nodes over TLS on behalf of a client.
 struct ClientTlsDial(ClientTls, AddressCache);
 
 impl Dial for ClientTlsDial {
@@ -75,7 +75,7 @@ impl Dial for ClientTlsDial {
     }
 }
 
-/// Settings with which nobody can connect.
+/// Fails every connection. Used when the client's settings are invalid.
 struct FailingDial(String);
 
 impl Dial for FailingDial {
@@ -84,13 +84,13 @@ impl Dial for FailingDial {
         async move { Err(error) }.boxed()
     }
 
-    /// It sends nothing at all.
+    /// Returns true, because nothing is ever sent.
     fn is_encrypted(&self) -> bool {
         true
     }
 }
 
-/// How a node connects to another.
+/// Dials peers on behalf of a node.
 struct PeerDial {
     security: Security,
     hosts: AddressCache,
@@ -128,7 +128,7 @@ impl Dial for PeerDial {
     }
 }
 
-/// Connects and does the handshake. The outer error is that of the connection, the inner one that of the handshake.
+/// Connects and performs the TLS handshake. The outer error is from connecting, the inner one from the handshake.
 async fn handshake(
     config: Arc<ClientConfig>,
     hosts: &AddressCache,
@@ -142,7 +142,7 @@ async fn handshake(
     Ok(TlsConnector::from(config).connect(name, tcp).await)
 }
 
-/// A connection to another node. It ends once that node is no longer trusted.
+/// A connection to a peer. Reads and writes fail once the peer is no longer trusted.
 struct PeerStream {
     stream: TlsStream<TcpStream>,
     tls: NodeTls,
@@ -161,7 +161,7 @@ impl PeerStream {
     }
 }
 
-/// Ends a connection whose other side has shown the certificate of a node that is no longer trusted.
+/// Returns an error if the remote side presented a node certificate that is no longer trusted.
 pub(super) fn ensure_still_trusted(tls: &NodeTls, verified_chain: Option<&mut VerifiedChain>) -> io::Result<()> {
     let is_trusted = verified_chain.is_none_or(|verified_chain| tls.is_still_trusted(verified_chain));
     let untrusted = || io::Error::new(io::ErrorKind::PermissionDenied, "peer certificate is no longer trusted");
@@ -205,7 +205,7 @@ pub(super) fn as_tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Returns whether the other side has answered something else than TLS, or has ended the connection at once.
+/// Returns whether the server responded with something other than TLS, or closed the connection during the handshake.
 fn is_non_tls_server(error: &io::Error) -> bool {
     match as_tls_error(error) {
         Some(error) => matches!(error, rustls::Error::InvalidMessage(_)),
@@ -216,7 +216,6 @@ fn is_non_tls_server(error: &io::Error) -> bool {
     }
 }
 
-/// Explains a failed handshake.
 fn explain_handshake_error(error: io::Error) -> io::Error {
     let text = match (is_non_tls_server(&error), as_tls_error(&error)) {
         (false, _) => return reword_tls_error(error),
@@ -231,7 +230,7 @@ fn explain_handshake_error(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Replaces the message of a TLS error.
+/// Replaces the message of a TLS error with a readable one. Other errors are returned unchanged.
 fn reword_tls_error(error: io::Error) -> io::Error {
     match as_tls_error(&error) {
         Some(cause) => io::Error::new(error.kind(), describe_tls_error(cause)),

@@ -1,14 +1,14 @@
-//! Secrets and tokens that were given in place of the file that holds them.
+//! Detects secrets and tokens that were passed where a file path was expected.
 
 use std::fmt;
 use std::path::Path;
 
-/// A text that no error and no log may show.
+/// A kind of credential that must never appear in errors or logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CredentialKind {
-    /// It makes a process a node of its cluster.
+    /// A cluster secret, which authenticates nodes.
     Secret,
-    /// A client is known by it.
+    /// An access token, which authenticates a client.
     Token,
 }
 
@@ -22,7 +22,7 @@ impl fmt::Display for CredentialKind {
 }
 
 impl CredentialKind {
-    /// Returns what its text begins with, so that people and scanners for secrets know it.
+    /// Returns the prefix by which users and secret scanners recognize the credential.
     pub(crate) const fn prefix(self) -> &'static str {
         match self {
             Self::Secret => "leasehold_secret_",
@@ -30,16 +30,17 @@ impl CredentialKind {
         }
     }
 
-    /// Returns how many characters after the prefix make a text one of these. Some may have been lost.
+    /// Returns the minimum number of characters after the prefix for text to count as a credential. This is less than
+    /// the full length, so truncated credentials are detected too.
     const fn body_chars_min(self) -> usize {
         match self {
-            // Certificates have the public half of the key. With that, the rest can be computed from half a secret.
+            // Certificates contain the public key. Given that, the whole secret can be computed from a partial one.
             Self::Secret => 16,
             Self::Token => 32,
         }
     }
 
-    /// Finds the one that stands in place of a path, whatever is around it.
+    /// Detects a credential anywhere in `path`.
     pub(crate) fn find_in_path(path: &Path) -> Option<Self> {
         Self::find_in_text(&path.to_string_lossy())
     }
@@ -54,7 +55,7 @@ impl CredentialKind {
     }
 }
 
-/// Returns a path that a person gave, for an error or a log. A secret or a token in its place is not shown.
+/// Formats a user-supplied path for an error or log message. Returns a placeholder if it contains a secret or token.
 #[must_use]
 pub fn display_path(path: &Path) -> String {
     match CredentialKind::find_in_path(path) {
@@ -63,7 +64,7 @@ pub fn display_path(path: &Path) -> String {
     }
 }
 
-/// Returns whether a text has a secret or a token in it.
+/// Returns whether the text contains a cluster secret or an access token.
 #[must_use]
 pub fn contains_credential(text: &str) -> bool {
     CredentialKind::find_in_text(text).is_some()

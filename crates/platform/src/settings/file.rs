@@ -1,4 +1,4 @@
-//! Files that a person wrote, with any editor.
+//! Reads hand-written files, regardless of the editor that saved them.
 
 use std::fmt;
 use std::path::Path;
@@ -8,7 +8,7 @@ use rand::RngCore as _;
 use super::{find_confusable_char, path, unquote};
 use crate::random;
 
-/// The bytes of a file are no text.
+/// An error for a file that is not valid UTF-8 or UTF-16.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodingError {
     line: usize,
@@ -22,12 +22,12 @@ impl fmt::Display for EncodingError {
 
 impl std::error::Error for EncodingError {}
 
-/// Returns the text of a file without a byte order mark. It reads UTF-8, and UTF-16 as Windows writes it.
+/// Decodes UTF-8, or UTF-16 as written on Windows, and strips any byte order mark.
 pub fn decode_text(bytes: &[u8]) -> Result<String, EncodingError> {
     let (utf16, is_little_endian) = match bytes {
         [0xff, 0xfe, rest @ ..] => (rest, true),
         [0xfe, 0xff, rest @ ..] => (rest, false),
-        // Text in UTF-8 has no zero byte. So without a mark, its place shows the byte order of UTF-16.
+        // UTF-8 text has no zero bytes, so without a BOM the position of one indicates the UTF-16 byte order.
         [first, 0, ..] if *first != 0 => (bytes, true),
         [0, second, ..] if *second != 0 => (bytes, false),
         _ => {
@@ -50,27 +50,28 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, EncodingError> {
     if rest.is_empty() { Ok(text) } else { Err(EncodingError { line: 1 + text.matches('\n').count() }) }
 }
 
-/// Reads a file that a person named. An error gives the reason in words, without the path.
+/// Reads a user-specified file. The error message does not start with the path; the caller adds it.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| path::describe_read_error(path, &error))
 }
 
-/// Reads a file as [`decode`] does, with the usual line ends. An error gives the reason in words, without the path.
+/// Reads a file, decodes it with [`decode_text`], and converts CR-only line endings to LF. The error message does not
+/// start with the path; the caller adds it.
 pub fn read_text(path: &Path) -> Result<String, String> {
     let text = decode_text(&read_bytes(path)?).map_err(|error| error.to_string())?;
-    // Some editors end lines with a carriage return alone.
+    // Some editors end lines with a bare carriage return.
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
-/// A password or token. Its text is never shown.
+/// A password or token, whose value is never displayed.
 ///
-/// The person who gave it out may have copied it from the same file, with the blanks or quotes that stand there. So
-/// both forms count.
+/// A client's copy may have been taken from the same file, including any surrounding whitespace or quotes, so both the
+/// raw and the cleaned form are valid.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
-    /// The text as it stands there. Of a file, the last line ends are left out.
+    /// The value as written, without a file's trailing line breaks.
     pub raw: String,
-    /// The text without byte order mark, blanks and quotes around it, if that is another one.
+    /// The value without a byte order mark and surrounding whitespace or quotes, if that differs from `raw`.
     pub cleaned: Option<String>,
 }
 
@@ -89,13 +90,13 @@ impl From<&str> for Secret {
 }
 
 impl Secret {
-    /// Returns a new one, of 16 characters that are easy to type.
+    /// Generates a random secret of 16 hex digits, which is easy to type.
     #[must_use]
     pub fn generate() -> Self {
         Self { raw: format!("{:016x}", random::rng().next_u64()), cleaned: None }
     }
 
-    /// Returns what may explain to its owner why the secret is refused. It shows nothing of the secret.
+    /// Returns a hint that may explain why authentication with this secret fails, without revealing the secret.
     #[must_use]
     pub fn likely_mistake(&self) -> Option<String> {
         let text = self.cleaned.as_ref().unwrap_or(&self.raw);
@@ -116,7 +117,7 @@ impl Secret {
         Some(format!("contains U+{code_point:04X}, which is treated as part of the secret: clients must send it too"))
     }
 
-    /// Reads the secret in a file. An error gives the reason in words, without the path.
+    /// Reads a secret from a file. The error message does not start with the path; the caller adds it.
     pub fn read(path: &Path) -> Result<Self, String> {
         Self::from_bytes(&read_bytes(path)?)
     }
@@ -126,13 +127,13 @@ impl Secret {
         if unquote(&text).is_empty() {
             return Err("is empty: write the secret to it, on one line".into());
         }
-        // Other programs may have read the byte order mark as a part of the secret.
+        // Keep the byte order mark in the raw form, because other programs may have read it as part of the secret.
         let as_written = str::from_utf8(bytes).ok().filter(|raw| !raw.contains('\0')).unwrap_or(&text);
         Ok(as_written.trim_end_matches(['\r', '\n']).into())
     }
 }
 
-/// Returns whether this is the name in a line such as `REDIS_PASSWORD=…`, copied from a file of variables.
+/// Returns whether `text` looks like the name in a line such as `REDIS_PASSWORD=…`, copied from an env file.
 fn is_secret_variable_name(text: &str) -> bool {
     let name = text.to_lowercase();
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
@@ -195,7 +196,7 @@ mod tests {
         }
     }
 
-    /// Clients that read the same file, and removed only its line end, were let in.
+    /// Clients that read the same file and strip only the line break must still be able to authenticate.
     #[test]
     fn secret_keeps_raw_form_and_warns_of_likely_mistakes() {
         let both = |text: &str| {

@@ -1,4 +1,4 @@
-//! Paths that a shell should have completed.
+//! Detects paths that the user expected a shell to expand or unquote.
 
 use std::fmt;
 use std::io;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{CredentialKind, find_invisible_char, trim_quotes_and_whitespace, trim_whitespace};
 
-/// A path that leads to another place than it seems to.
+/// An error for a path that probably does not refer to the intended location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidPath {
     path: PathBuf,
@@ -19,7 +19,7 @@ enum InvalidPathKind {
     Empty,
     UnexpandedTilde,
     UnexpandedVariable,
-    /// It has quotes or blanks around it. This is the path that is meant.
+    /// The path is surrounded by quotes or whitespace. Contains the intended path.
     QuotesOrWhitespace(String),
     InvisibleChar(char),
 }
@@ -53,10 +53,11 @@ impl fmt::Display for InvalidPath {
 
 impl std::error::Error for InvalidPath {}
 
-/// Refuses a path that begins with `~`, or has quotes or blanks around it, because it would lead to another place from
-/// each folder in which the program is started. So does a secret or a token in place of a path.
+/// Rejects a path that starts with `~` or is surrounded by quotes or whitespace, because it would resolve relative to
+/// the working directory. Also rejects a path that is empty or contains `$`, an invisible character, a secret or a
+/// token.
 pub fn check_path(path: &Path) -> Result<(), InvalidPath> {
-    // A person does not type what is not UTF-8.
+    // A path that is not UTF-8 was not typed by hand.
     let Some(text) = path.to_str() else { return Ok(()) };
     let intended = trim_quotes_and_whitespace(text);
     let kind = if let Some(credential) = CredentialKind::find_in_path(path) {
@@ -80,7 +81,7 @@ pub fn check_path(path: &Path) -> Result<(), InvalidPath> {
     Err(InvalidPath { path: path.to_owned(), kind })
 }
 
-/// Returns why a file cannot be read. Mostly its path is the reason.
+/// Describes a read error, with a hint if the file is missing and its path looks like a mistake.
 pub(super) fn describe_read_error(path: &Path, error: &io::Error) -> String {
     let exists = !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename);
     match check_path(path) {

@@ -1,4 +1,4 @@
-//! The certificates that a node makes from the secret of its cluster. They are never written to a disk.
+//! Certificates that a node issues from the cluster secret. They are never written to disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,18 +21,18 @@ use rustls::sign::CertifiedKey;
 use super::secret::ClusterSecret;
 use crate::random;
 
-/// What the name of an authority begins with. The name of its secret follows.
+/// The prefix of the CA's common name, which is followed by the name of the secret.
 pub(super) const CA_NAME_PREFIX: &str = "Leasehold secret ";
-/// When nodes check each other's certificates, they take this for the present time. All are valid then, so a clock that
-/// is wrong or jumps cuts no node off.
+/// The fixed time at which nodes verify each other's certificates. Every issued certificate is valid at this time, so a
+/// wrong or jumping clock cannot isolate a node.
 pub(super) const PEER_VERIFICATION_TIME: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_796_083_200));
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Clients with a clock that is off by nearly so much still accept a certificate.
+/// Clients accept a certificate as long as their clock is off by less than this.
 pub(super) const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(2 * 365 * 24 * 60 * 60);
-/// A client can ask for any name. Beyond so many, all are forgotten and made anew.
+/// Bounds the cache, because clients can request any name. The cache is cleared when it reaches this size.
 const CACHED_CERTIFICATES_MAX: usize = 256;
 
-/// Returns the certificate of the authority whose key is the secret. Each call signs it anew; all mean the same.
+/// Returns the CA certificate whose key is the secret. Each call signs a new but equivalent certificate.
 pub(super) fn ca_certificate(secret: &ClusterSecret) -> Result<Certificate, rcgen::Error> {
     ca_params(secret).self_signed(&secret.key_pair()?)
 }
@@ -59,21 +59,21 @@ fn distinguished_name(name: String) -> DistinguishedName {
     names
 }
 
-/// Makes certificates for the names that are asked for.
+/// Issues certificates on demand for the server names that clients request.
 pub(super) struct CertificateIssuer {
     provider: Arc<CryptoProvider>,
     issuer: Issuer<'static, KeyPair>,
     key: KeyPair,
-    /// Names that clients dial, beside those that they ask for.
+    /// Names included in every certificate, in addition to the one that the client requests.
     extra_names: Vec<String>,
     cache: Mutex<CertificateCache>,
 }
 
 #[derive(Default)]
 struct CertificateCache {
-    /// The day on which they were made.
+    /// The day on which the cached certificates were issued, in days since the Unix epoch.
     issued_on_day: u64,
-    /// Where clients have reached this process.
+    /// The local addresses on which clients have connected.
     local_addresses: BTreeSet<IpAddr>,
     by_name: BTreeMap<String, Arc<CertifiedKey>>,
 }
@@ -100,7 +100,8 @@ impl CertificateIssuer {
         })
     }
 
-    /// A client that names no host has dialled an address. So certificates have all addresses at which clients came.
+    /// Adds a local address to all future certificates. A client that dials an IP address sends no SNI, so certificates
+    /// list every address on which a client has connected.
     pub(super) fn add_local_address(&self, address: IpAddr) {
         let mut cache = self.cache.lock();
         if cache.local_addresses.insert(address.to_canonical()) {
@@ -108,7 +109,7 @@ impl CertificateIssuer {
         }
     }
 
-    /// The certificate for this name. Made anew each day.
+    /// Returns the certificate for `name`, which is reissued daily.
     fn certificate_for(&self, name: &str, now: UnixTime) -> Option<Arc<CertifiedKey>> {
         let mut cache = self.cache.lock();
         let day = now.as_secs() / DAY.as_secs();
@@ -143,7 +144,7 @@ impl CertificateIssuer {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         params.not_before = date_time_ymd(1970, 1, 1);
-        // A clock that is far behind must not make a certificate that has run out by the others' clocks.
+        // A node whose clock is far behind must not issue a certificate that other machines consider expired.
         let from = Duration::from_secs(now.as_secs().max(PEER_VERIFICATION_TIME.as_secs()));
         params.not_after = date_time_ymd(1970, 1, 1) + from + CERTIFICATE_LIFETIME;
         let certificate = params.signed_by(&self.key, &self.issuer).map_err(failed)?;
@@ -181,7 +182,7 @@ mod tests {
         UnixTime::since_unix_epoch(DAY * u32::try_from(years * 365 + years / 4).unwrap())
     }
 
-    /// The serial number follows the version, which is the first `[0]` of a certificate.
+    /// Extracts the serial number. It follows the version, which is the first `[0]` element of a certificate.
     fn serial_of(der: &[u8]) -> Vec<u8> {
         let at = der.windows(6).position(|bytes| bytes == [0xa0, 3, 2, 1, 2, 2]).unwrap() + 6;
         der[at + 1..][..usize::from(der[at])].to_vec()

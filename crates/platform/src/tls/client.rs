@@ -1,4 +1,4 @@
-//! How a client checks that it talks to a node of its cluster, and proves that it has the secret.
+//! Client-side TLS: verifies that the server is a node of the cluster, and optionally authenticates the client.
 
 use std::fmt;
 use std::path::Path;
@@ -14,7 +14,7 @@ use super::verify::{CertificateVerifier, NamePolicy, describe_roots};
 use super::{CertificateFiles, ca_certificates_pem, crypto_provider, files};
 use crate::settings;
 
-/// Whom a client trusts, and what it proves itself with. It is cheap to clone.
+/// A client's trust roots and optional certificate. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientTls(pub(crate) Arc<ClientConfig>);
 
@@ -25,15 +25,15 @@ impl fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// Trusts the nodes that have one of these secrets, and proves to them that this client has the first.
+    /// Trusts nodes that have any of these secrets, and authenticates with the first.
     pub fn of_secrets(secrets: &[ClusterSecret]) -> Result<Self, String> {
         let first = secrets.first().ok_or("no secret is configured")?;
         let issuer = CertificateIssuer::new(crypto_provider(), first, Vec::new()).map_err(|error| error.to_string())?;
         Self::new(files::parse_roots(ca_certificates_pem(secrets)?.as_bytes())?, Some(Arc::new(issuer)))
     }
 
-    /// Trusts the nodes whose certificates come from the authority in these files, and shows them the certificate
-    /// there. One that names a node proves as much as a secret.
+    /// Trusts nodes certified by the CA in `files`, and authenticates with the certificate in `files`. A certificate
+    /// that names a node is equivalent to the cluster secret.
     pub fn of_files(files: &CertificateFiles) -> Result<Self, String> {
         Self::of_pem(files, files.read()?.0)
     }
@@ -44,20 +44,20 @@ impl ClientTls {
         Self::new(roots, Some(Arc::new(SingleCertAndKey::from(certified))))
     }
 
-    /// Trusts the nodes whose certificates come from the authorities in a file. `leasehold secret ca` prints that of a
-    /// secret. An error gives the reason in words, without the path.
+    /// Trusts nodes certified by the CAs in a file, such as the output of `leasehold secret ca`. The error message does
+    /// not start with the path; the caller adds it.
     pub fn of_authority_file(path: &Path) -> Result<Self, String> {
         Self::of_authority_pem(&settings::read_text(path)?)
     }
 
-    /// Like [`Self::of_authority_file`], with the text of the file.
+    /// Like [`Self::of_authority_file`], but takes the contents of the file.
     pub fn of_authority_pem(pem: &str) -> Result<Self, String> {
         Self::new(files::parse_roots(pem.as_bytes())?, None)
     }
 
     fn new(roots: RootCertStore, client_certificate: Option<Arc<dyn ResolvesClientCert>>) -> Result<Self, String> {
         let provider = crypto_provider();
-        // The authority of a secret makes certificates for nodes only. So it does not matter how a node was reached.
+        // A secret's CA issues only node certificates, so the host name does not need to be verified.
         let is_secret_ca =
             |subject: &[u8]| subject.windows(CA_NAME_PREFIX.len()).any(|part| part == CA_NAME_PREFIX.as_bytes());
         let trusts_only_secrets = roots.roots.iter().all(|root| is_secret_ca(&root.subject));

@@ -1,4 +1,4 @@
-//! Messages for TLS errors. rustls prints most of them as debug output.
+//! Readable messages for TLS errors, most of which rustls only prints in `Debug` format.
 
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
@@ -45,7 +45,7 @@ pub(super) fn describe_certificate_error(problem: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "lacks a required extended key usage: it needs both serverAuth and clientAuth".to_owned()
         }
-        // rustls passes these on from webpki, without a type of its own.
+        // rustls forwards these from webpki without dedicated variants.
         CertificateError::Other(other) => match variant_to_words(&other.0).as_str() {
             "ca used as end entity" => {
                 "is a CA certificate (CA:TRUE): use a certificate that this CA has issued for the node".to_owned()
@@ -81,7 +81,7 @@ fn describe_alert(alert: AlertDescription) -> String {
         | AlertDescription::CertificateUnknown => {
             "the server rejected our certificate: check it with `leasehold serve --check`"
         }
-        // Nodes send this alert for a certificate of another secret or CA, and for one without a node name.
+        // Nodes send this alert for a certificate from a different secret or CA, or one without a node name.
         AlertDescription::HandshakeFailure => {
             "the server rejected our certificate or TLS settings: give both sides the same secret file, or \
              certificates for node-N from the same CA"

@@ -1,16 +1,16 @@
-//! Reads from a certificate when it runs out (RFC 5280).
+//! Extracts the expiry time from a certificate (RFC 5280).
 
 const VERSION_TAG: u8 = 0xa0;
 const UTC_TIME_TAG: u8 = 0x17;
 
-/// Returns the end of a certificate in seconds since 1970, or `None` if it has another form.
+/// Returns the certificate's `notAfter` in seconds since the Unix epoch, or `None` if it cannot be parsed.
 pub(super) fn parse_not_after(certificate: &[u8]) -> Option<u64> {
     let (_, certificate, _) = split_der_element(certificate)?;
     let (_, mut rest, _) = split_der_element(certificate)?;
     if rest.first() == Some(&VERSION_TAG) {
         rest = split_der_element(rest)?.2;
     }
-    // The serial number, the algorithm and the issuer come first.
+    // Skip the serial number, the signature algorithm and the issuer.
     for _ in 0..3 {
         rest = split_der_element(rest)?.2;
     }
@@ -19,7 +19,7 @@ pub(super) fn parse_not_after(certificate: &[u8]) -> Option<u64> {
     parse_asn1_time(tag, str::from_utf8(end).ok()?)
 }
 
-/// The tag and the content of the first element in DER, and what follows it.
+/// Returns the tag and contents of the first DER element, and the remaining bytes.
 fn split_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (tag, rest) = der.split_first()?;
     let (length, rest) = rest.split_first()?;
@@ -35,7 +35,7 @@ fn split_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((*tag, content, after))
 }
 
-/// `YYMMDDhhmmssZ` for the years from 1950 to 2049, or `YYYYMMDDhhmmssZ`.
+/// Parses `YYMMDDhhmmssZ` (years 1950 to 2049) or `YYYYMMDDhhmmssZ` into seconds since the Unix epoch.
 fn parse_asn1_time(tag: u8, text: &str) -> Option<u64> {
     let (year, rest) = text.split_at_checked(if tag == UTC_TIME_TAG { 2 } else { 4 })?;
     let year: u64 = year.parse().ok()?;
@@ -46,7 +46,7 @@ fn parse_asn1_time(tag: u8, text: &str) -> Option<u64> {
     };
     let part = |at: usize| rest.get(at..at + 2)?.parse::<u64>().ok();
     let (month, day) = (part(0)?, part(2)?);
-    // Days since 1970, with years that begin in March: then a leap day is the last one.
+    // Compute days since 1970. Treating March as the first month puts the leap day at the end of the year.
     let (years, months) = if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
     let days = 365 * years + years / 4 - years / 100 + years / 400 + (153 * months + 2) / 5 + day;
     Some(days.checked_sub(719_469)? * 86_400 + part(4)? * 3_600 + part(6)? * 60 + part(8)?)

@@ -1,4 +1,4 @@
-//! The certificates of an own authority, in files.
+//! Certificate files issued by a custom CA.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use rustls::{Error, RootCertStore};
 use super::error_messages::describe_certificate_error;
 use crate::settings::{self, display_path};
 
-/// The files that a node of a cluster without a secret needs, all in PEM.
+/// The PEM files that a node uses instead of a cluster secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate of this node, with those between it and its authority.
+    /// This node's certificate, followed by any intermediates.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// The authorities that the certificates of the other nodes come from.
+    /// The CAs that issue the other nodes' certificates.
     pub authority: PathBuf,
 }
 
-/// What stands in the files.
+/// The contents of the certificate, key and CA files, in that order.
 #[derive(PartialEq, Eq)]
 pub(super) struct PemContents(pub(super) [Vec<u8>; 3]);
 
@@ -34,7 +34,7 @@ impl CertificateFiles {
         Ok(PemContents([read(&self.certificate)?, read(&self.key)?, read(&self.authority)?]))
     }
 
-    /// The certificate with its key, and the authorities.
+    /// Returns the certificate with its key, and the trust roots.
     pub(super) fn parse(
         &self,
         PemContents([certificate, key, authority]): &PemContents,
@@ -59,12 +59,12 @@ impl CertificateFiles {
     }
 }
 
-/// The text without a byte order mark, and in UTF-8: some editors save it otherwise.
+/// Converts to UTF-8 without a byte order mark, because some editors save other encodings.
 fn normalize_encoding(pem: &[u8]) -> Vec<u8> {
     settings::decode_text(pem).map_or_else(|_| pem.to_vec(), String::into_bytes)
 }
 
-/// The certificates in a text. An error goes on from the name of its file.
+/// Parses the certificates in `pem`. The error message is phrased to follow the file name.
 pub(super) fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_encoding(pem)).collect();
     match found {

@@ -1,10 +1,10 @@
-//! Encryption of connections, and who may be at their other ends.
+//! Encryption and authentication of connections.
 //!
-//! A cluster has a secret, which is the key of an authority for certificates ([`ClusterSecret`]). Each node makes its
-//! certificate from it in memory, so there is no file that runs out. In its place a node can have the files of a
-//! company's own authority ([`CertificateFiles`]).
+//! A cluster has a secret, which is the key of a CA ([`ClusterSecret`]). Each node issues its own certificate from it
+//! in memory, so there is no certificate file that can expire. Alternatively, a node can use certificate files from a
+//! custom CA ([`CertificateFiles`]).
 //!
-//! Nothing here runs in a simulation, so it may read the real time, which only certificates need.
+//! This module never runs in a simulation, so it may read the real clock, which it needs only for certificates.
 
 mod certificates;
 mod client;
@@ -33,8 +33,8 @@ fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Returns the public half of secrets, in the form that other programs read (PEM). Who has it can check that a node is
-/// one of the cluster, and can be none.
+/// Returns the CA certificates of the secrets in PEM format. They are sufficient to verify the cluster's nodes, but not
+/// to act as one.
 pub fn ca_certificates_pem(secrets: &[ClusterSecret]) -> Result<String, String> {
     let pem = secrets.iter().map(|secret| certificates::ca_certificate(secret).map(|authority| authority.pem()));
     pem.collect::<Result<_, _>>().map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! What a node proves itself with on its ports, and to its peers.
+//! A node's TLS configuration for its ports and its connections to peers.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ use super::secret::{ClusterSecret, read_secrets};
 use super::source::{CertificateSource, KeyMaterial};
 use super::verify::{CertificateVerifier, NamePolicy, OptionalClientVerifier, PeerVerifier, describe_roots};
 
-/// What is spoken on a port.
+/// The protocol served on a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     /// gRPC, for clients.
@@ -32,50 +32,49 @@ pub enum Protocol {
     Http,
     /// The Redis protocol.
     Redis,
-    /// gRPC between nodes. Both sides prove who they are.
+    /// gRPC between nodes, with mutual authentication.
     Peers,
 }
 
-/// The certificate of a node, and whom the node trusts. It is cheap to clone.
+/// A node's certificate and trust roots. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeTls(Arc<NodeTlsInner>);
 
 struct NodeTlsInner {
     source: CertificateSource,
-    /// Those of balancers.
+    /// The names and addresses of load balancers.
     extra_names: Vec<String>,
     loaded: Mutex<LoadedConfig>,
-    /// Rises each time that the certificate, or whom the node trusts, has changed.
+    /// Incremented whenever the certificate or the trust roots change.
     generation: AtomicU64,
 }
 
 struct LoadedConfig {
     configs: Arc<TlsConfigs>,
     material: KeyMaterial,
-    /// The second in which the source was last read, and what was wrong with it.
+    /// When the source was last read, in seconds since the Unix epoch.
     last_read_secs: u64,
     last_error: Option<String>,
 }
 
-/// Certificates that the other side of a connection has shown, and the round in which they were last checked.
+/// The certificate chain presented by the remote side, and the generation in which it was last verified.
 #[derive(Debug)]
 pub(crate) struct VerifiedChain {
     certificates: Vec<CertificateDer<'static>>,
     generation: u64,
 }
 
-/// The settings of each port, and of connections to peers.
+/// The rustls configuration for each port and for outgoing peer connections.
 pub(crate) struct TlsConfigs {
     grpc: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
     redis: Arc<ServerConfig>,
     peer_server: Arc<ServerConfig>,
     pub(crate) peer_client: Arc<ClientConfig>,
-    /// Whose certificates are those of nodes.
     node_verifier: Arc<PeerVerifier>,
-    /// None: the certificate comes from a file.
+    /// `None` if the certificate is loaded from a file.
     issuer: Option<Arc<CertificateIssuer>>,
-    /// When that certificate runs out, in seconds since 1970.
+    /// The expiry of a certificate loaded from a file, in seconds since the Unix epoch.
     expires_at_secs: Option<u64>,
 }
 
@@ -94,19 +93,19 @@ impl PartialEq for NodeTls {
 impl Eq for NodeTls {}
 
 impl NodeTls {
-    /// Makes certificates from the first secret, and trusts all of them. `names` are those that clients dial beside the
-    /// ones that they ask for: names and addresses of balancers.
+    /// Issues certificates from the first secret and trusts all of them. `names` are added to every certificate, and
+    /// are typically the names and addresses of load balancers.
     pub fn of_secrets(secrets: &[ClusterSecret], names: Vec<String>) -> Result<Self, String> {
         Self::new(CertificateSource::Static, KeyMaterial::Secrets(secrets.to_vec()), names)
     }
 
-    /// The same with the secrets in a file, which is read again when it changes.
+    /// Like `of_secrets`, but reads the secrets from a file, which is reloaded when it changes.
     pub fn of_secret_file(path: &Path, names: Vec<String>) -> Result<Self, String> {
         let secrets = read_secrets(path)?;
         Self::new(CertificateSource::SecretFile(path.to_owned()), KeyMaterial::Secrets(secrets), names)
     }
 
-    /// Uses the certificate in these files, which are read again when they change.
+    /// Uses the certificate in these files, which are reloaded when they change.
     pub fn of_files(files: CertificateFiles) -> Result<Self, String> {
         let content = KeyMaterial::Files(files.read()?);
         Self::new(CertificateSource::Files(files), content, Vec::new())
@@ -118,19 +117,19 @@ impl NodeTls {
         Ok(Self(Arc::new(NodeTlsInner { source, extra_names, loaded, generation: AtomicU64::new(0) })))
     }
 
-    /// Returns the public names of the secrets that are trusted. The first is the one in use. With a certificate of an
-    /// own authority it is `own` alone.
+    /// Returns the public names of the trusted secrets, starting with the one in use. With a custom CA, the only name
+    /// is `own`.
     #[must_use]
     pub fn secrets(&self) -> Vec<String> {
         self.reload_if_due().material.secret_names()
     }
 
-    /// The present settings.
+    /// Returns the current configuration, reloading it first if a reload is due.
     pub(crate) fn configs(&self) -> Arc<TlsConfigs> {
         Arc::clone(&self.reload_if_due().configs)
     }
 
-    /// Reads the files again, at most once a second.
+    /// Rereads the files, at most once per second.
     fn reload_if_due(&self) -> MutexGuard<'_, LoadedConfig> {
         let mut loaded = self.0.loaded.lock();
         let now = UnixTime::now().as_secs();
@@ -144,7 +143,7 @@ impl NodeTls {
                 .map(|content| Ok((self.0.source.build_configs(&content, &self.0.extra_names)?, content)))
                 .transpose()
         });
-        // While somebody replaces them, the files may not belong together. Then the old ones go on to count.
+        // The files may be inconsistent while they are being replaced. Keep the old configuration in that case.
         let last_error = match found {
             Ok(None) => None,
             Ok(Some((configs, content))) => {
@@ -159,7 +158,7 @@ impl NodeTls {
             Err(why) => Some(why),
         };
         if let Some(why) = last_error.as_ref().filter(|why| loaded.last_error.as_ref() == Some(why)) {
-            // Not the first time, so nobody is in the middle of replacing them.
+            // Same error as last time, so it has already been logged as a warning.
             tracing::debug!(why, "cannot reload this node's certificate");
         } else if let Some(why) = &last_error {
             tracing::warn!(why, "cannot reload this node's certificate: keeping the current one");
@@ -168,7 +167,7 @@ impl NodeTls {
         loaded
     }
 
-    /// What the other side of a connection has proved with these certificates. None: it need not be a node.
+    /// Verifies the remote side's certificates. Returns `None` unless they identify a node.
     pub(crate) fn verify_node_chain(&self, certificates: &[CertificateDer<'_>]) -> Option<VerifiedChain> {
         let generation = self.0.generation.load(Ordering::Acquire);
         let is_node = !certificates.is_empty() && self.configs().is_node_chain(certificates);
@@ -176,7 +175,7 @@ impl NodeTls {
         is_node.then(|| VerifiedChain { certificates: certificates.collect(), generation })
     }
 
-    /// Whether that still counts. To ask is cheap as long as nothing has changed.
+    /// Returns whether a verified chain is still trusted. This is cheap unless the configuration has changed.
     pub(crate) fn is_still_trusted(&self, chain: &mut VerifiedChain) -> bool {
         let generation = self.0.generation.load(Ordering::Acquire);
         if chain.generation != generation {
@@ -186,8 +185,8 @@ impl NodeTls {
         true
     }
 
-    /// Checks whether the other nodes and clients will accept the certificate in the files. The error says what to
-    /// change. One made from a secret is always right.
+    /// Checks that other nodes and clients will accept the certificate in the files. The error describes how to fix it.
+    /// A certificate issued from a secret always passes.
     pub fn check(&self) -> Result<(), String> {
         match &self.0.source {
             CertificateSource::Files(files) => files.check(UnixTime::now()),
@@ -195,7 +194,7 @@ impl NodeTls {
         }
     }
 
-    /// Returns how long the certificate is valid from now on. None: its file does not tell.
+    /// Returns the certificate's remaining validity, or `None` if its expiry could not be parsed.
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
         let configs = self.configs();
@@ -256,7 +255,7 @@ impl TlsConfigs {
         let peers = peers.with_client_cert_verifier(node_verifier.clone());
         let mut peers = peers.with_cert_resolver(Arc::clone(&server));
         peers.alpn_protocols = vec![b"h2".to_vec()];
-        // A node that is no longer trusted must not go on with what it has proved before.
+        // Disable session resumption, which would let a node that is no longer trusted skip verification.
         peers.session_storage = Arc::new(NoServerSessionStorage {});
         peers.send_tls13_tickets = 0;
         let to_peers = ClientConfig::builder_with_provider(Arc::clone(&provider));
@@ -266,9 +265,9 @@ impl TlsConfigs {
         to_peers.alpn_protocols = vec![b"h2".to_vec()];
         to_peers.resumption = Resumption::disabled();
         Ok(Self {
-            // Clients that offer both choose HTTP/2, and some refuse a port that names no protocol.
+            // Clients that offer both protocols then use HTTP/2, and some reject a server that does not negotiate ALPN.
             grpc: port(&["h2"], Arc::new(OptionalClientVerifier(Arc::clone(&node_verifier))))?,
-            // A browser would ask its user for a certificate, and then send it for the pages of other sites, too.
+            // No client certificates: a browser would prompt for one, and then also send it on cross-site requests.
             http: port(&["http/1.1"], WebPkiClientVerifier::no_client_auth())?,
             redis: port(&[], WebPkiClientVerifier::no_client_auth())?,
             peer_server: Arc::new(peers),
@@ -279,12 +278,12 @@ impl TlsConfigs {
         })
     }
 
-    /// Whether these certificates, of which the other side has the key, are those of a node.
+    /// Returns whether the chain identifies a node. The handshake must already have proven possession of the key.
     pub(crate) fn is_node_chain(&self, certificates: &[CertificateDer<'_>]) -> bool {
         self.node_verifier.is_node_chain(certificates)
     }
 
-    /// The settings for a connection that has come to `address` of this machine.
+    /// Returns the configuration for a connection accepted on the local address `address`.
     pub(crate) fn server_config(&self, protocol: Protocol, address: Option<IpAddr>) -> Arc<ServerConfig> {
         if let (Some(issuer), Some(address)) = (&self.issuer, address) {
             issuer.add_local_address(address);

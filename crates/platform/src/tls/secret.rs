@@ -1,4 +1,4 @@
-//! The secret of a cluster: one line of text, from which each node makes its certificates.
+//! The cluster secret: a single line of text from which each node issues its certificates.
 
 use std::fmt;
 use std::path::Path;
@@ -10,20 +10,20 @@ use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use crate::settings::{self, CredentialKind};
 
 const PREFIX: &str = CredentialKind::Secret.prefix();
-/// The private key and the public one. Both are there, because the library cannot compute the public one.
+/// The size of the private and public keys together. Both are stored because the crypto library cannot derive the
+/// public key.
 const KEY_BYTES: usize = 96;
-/// While a secret is replaced, a file has the old one and the new one.
+/// During rotation, the file contains both the old and the new secret.
 const SECRETS_MAX: usize = 2;
 
-// The parts of a P-256 key in the form of PKCS #8 that are the same in each (RFC 5208, RFC 5915).
+// The constant parts of a P-256 key in PKCS #8 encoding (RFC 5208, RFC 5915).
 const PKCS8_PRIVATE_KEY_PREFIX: [u8; 36] = [
     0x30, 0x81, 0x87, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08,
     0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x6d, 0x30, 0x6b, 0x02, 0x01, 0x01, 0x04, 0x20,
 ];
 const PKCS8_PUBLIC_KEY_PREFIX: [u8; 6] = [0xa1, 0x44, 0x03, 0x42, 0x00, 0x04];
 
-/// The key of a cluster's own authority for certificates. Who has it can be a node, so it is never shown in errors or
-/// logs.
+/// The key of the cluster's built-in CA. Anyone with it can act as a node, so it never appears in errors or logs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret([u8; KEY_BYTES]);
 
@@ -34,22 +34,22 @@ impl fmt::Debug for ClusterSecret {
 }
 
 impl ClusterSecret {
-    /// Returns a new secret.
+    /// Generates a new secret.
     ///
     /// # Errors
-    /// If the system gives no randomness.
+    /// If the system's random number generator fails.
     pub fn generate() -> Result<Self, String> {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
         Self::from_pkcs8(&pair.serialize_der()).ok_or_else(|| "the generated key has an unexpected format".to_owned())
     }
 
-    /// Returns the line for the file.
+    /// Returns the secret as it is written in a secret file.
     #[must_use]
     pub fn line(&self) -> String {
         PREFIX.to_owned() + &URL_SAFE_NO_PAD.encode(self.0)
     }
 
-    /// Returns a public name of the secret, which certificates and errors have in them.
+    /// Returns a public identifier for the secret, which appears in certificates and errors.
     #[must_use]
     pub fn name(&self) -> String {
         let public = self.0.iter().skip(32).take(6);
@@ -80,26 +80,26 @@ impl ClusterSecret {
         };
         let key = URL_SAFE_NO_PAD.decode(text).ok().and_then(|key| key.try_into().ok()).ok_or_else(corrupt)?;
         let secret = Self(key);
-        // The public key belongs to the private one only if no character has changed.
+        // Any altered character makes the public key inconsistent with the private key.
         secret.key_pair().map(|_| secret.clone()).map_err(|_| corrupt())
     }
 }
 
-/// Reads the file of a secret. The first secret in it is used, and all are trusted. An error gives the reason in words,
-/// without the path.
+/// Reads a secret file. The first secret is used, and all are trusted. The error message does not start with the path;
+/// the caller adds it.
 ///
-/// Some set the variable to the secret itself. It is taken, because an error would show it in logs.
+/// Some users set the variable to the secret itself instead of a path. That is accepted, because an error could leak
+/// the secret into logs.
 pub fn read_secrets(path: &Path) -> Result<Vec<ClusterSecret>, String> {
     let is_secret = CredentialKind::find_in_path(path) == Some(CredentialKind::Secret) && !path.exists();
     match path.to_str().and_then(|text| text.find(PREFIX).map(|at| &text[at..])).filter(|_| is_secret) {
-        // `leasehold lock` tells its command whole paths, so a folder may stand in front of it.
+        // `leasehold lock` passes absolute paths to its child process, so a directory may precede the secret.
         Some(text) => parse_secrets(text),
         None => parse_secrets(&settings::read_text(path)?),
     }
 }
 
-/// Returns the secrets of one line. Without a line end after the first, a second one may have been added right behind
-/// it.
+/// Splits a line into secrets. Appending to a file that has no trailing newline puts two secrets on one line.
 fn split_concatenated_secrets(line: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = line;
@@ -112,11 +112,11 @@ fn split_concatenated_secrets(line: &str) -> Vec<&str> {
     parts
 }
 
-/// Does the same for the text of such a file.
+/// Parses the contents of a secret file.
 pub fn parse_secrets(text: &str) -> Result<Vec<ClusterSecret>, String> {
     let mut secrets = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        // Some copy the line with the name of a variable in front of it.
+        // Allow a `NAME=` prefix, which users sometimes copy along with the secret.
         let line = line.split_once('=').map_or(line, |(_, value)| value);
         if settings::trim_quotes_and_whitespace(line).starts_with('#') {
             continue;

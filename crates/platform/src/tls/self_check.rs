@@ -1,4 +1,4 @@
-//! Whether others will accept the certificate of this node. If not, each side blames the other one in its log.
+//! Checks that others will accept this node's certificate. Without this check, each side's log would blame the other.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use super::verify::CertificateVerifier;
 use crate::settings::display_path;
 
 impl CertificateFiles {
-    /// Checks the certificate as the other nodes and clients do, which are taken to trust the same authorities. The
-    /// error says what to change.
+    /// Verifies the certificate as other nodes and clients would, assuming that they trust the same CAs. The error
+    /// describes how to fix it.
     pub(super) fn check(&self, now: UnixTime) -> Result<(), String> {
         self.check_pem(&self.read()?, now, true)
     }

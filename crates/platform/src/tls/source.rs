@@ -1,4 +1,4 @@
-//! Where a node has its certificate from, and how it notices that this has changed.
+//! The source of a node's certificate, which is reread to detect changes.
 
 use std::path::PathBuf;
 
@@ -6,20 +6,19 @@ use super::files::{self, CertificateFiles};
 use super::node::TlsConfigs;
 use super::secret::{ClusterSecret, read_secrets};
 
-/// Stands in the place of a secret's name where a node has a certificate of an own authority.
+/// Reported instead of a secret's name when a node uses a certificate from a custom CA.
 const CUSTOM_CA_NAME: &str = "own";
 
-/// Where the certificate comes from.
 pub(super) enum CertificateSource {
-    /// From secrets that are always the same.
+    /// Secrets that never change.
     Static,
-    /// From those in this file.
+    /// Secrets read from this file.
     SecretFile(PathBuf),
-    /// From a company's authority.
+    /// Certificate files from a custom CA.
     Files(CertificateFiles),
 }
 
-/// What was found there.
+/// The data read from a `CertificateSource`.
 #[derive(PartialEq, Eq)]
 pub(super) enum KeyMaterial {
     Secrets(Vec<ClusterSecret>),
@@ -27,7 +26,7 @@ pub(super) enum KeyMaterial {
 }
 
 impl CertificateSource {
-    /// None: it cannot have changed.
+    /// Reads the current key material. Returns `None` for a static source.
     pub(super) fn read(&self) -> Result<Option<KeyMaterial>, String> {
         match self {
             Self::Static => Ok(None),
@@ -36,7 +35,7 @@ impl CertificateSource {
         }
     }
 
-    /// The settings that follow from it. `names` are those of balancers.
+    /// Builds the TLS configuration. `names` are the names and addresses of load balancers.
     pub(super) fn build_configs(&self, content: &KeyMaterial, names: &[String]) -> Result<TlsConfigs, String> {
         match (self, content) {
             (Self::Files(files), KeyMaterial::Files(content)) => TlsConfigs::from_files(files, content),
@@ -47,7 +46,7 @@ impl CertificateSource {
 }
 
 impl KeyMaterial {
-    /// The public names of the secrets that are trusted. The first is the one in use.
+    /// Returns the public names of the trusted secrets, starting with the one in use.
     pub(super) fn secret_names(&self) -> Vec<String> {
         match self {
             Self::Secrets(secrets) => secrets.iter().map(ClusterSecret::name).collect(),

@@ -1,4 +1,4 @@
-//! Whom this process takes for a node of its cluster.
+//! Certificate verifiers that decide whether the remote side is a node of this cluster.
 
 use std::sync::Arc;
 
@@ -12,29 +12,29 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::certificates::CA_NAME_PREFIX;
 
-/// The greatest number of a node. A certificate of a company's authority is that of a node if it names `node-N`.
+/// The highest node number. A certificate from a custom CA identifies a node if it has the name `node-N`.
 const NODE_NUMBER_MAX: u64 = 1_023;
 
-/// What a certificate must have, beside the signature of a trusted authority.
+/// The name that a certificate must have, in addition to being signed by a trusted CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NamePolicy {
-    /// The name that was dialled.
+    /// The host name that was dialed.
     DialedHost,
     /// The name of any node, such as `node-3`.
     AnyNode,
-    /// Nothing. The authority has made no others.
+    /// No name is required, because the CA issues only node certificates.
     Unchecked,
 }
 
-/// Checks the certificate of the other side.
+/// Verifies the remote side's certificate.
 #[derive(Debug)]
 pub(super) struct CertificateVerifier {
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) roots: Arc<RootCertStore>,
-    /// What this side trusts, in words.
+    /// A description of the trust roots, for error messages.
     pub(super) trusted_description: String,
     pub(super) name_policy: NamePolicy,
-    /// The time to check against. None: the present.
+    /// The time at which validity is checked, or `None` for the current time.
     pub(super) fixed_time: Option<UnixTime>,
 }
 
@@ -49,7 +49,7 @@ impl CertificateVerifier {
         Err(Error::General("peer certificate does not identify a node: it needs a DNS name such as node-3".to_owned()))
     }
 
-    /// Says which secrets differ, if that is why the certificate is refused.
+    /// Rewrites an unknown-issuer error so that it names the secrets or CAs that do not match.
     fn explain_unknown_issuer(&self, error: Error, certificate: &CertificateDer<'_>) -> Error {
         if !matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
         {
@@ -69,7 +69,7 @@ impl CertificateVerifier {
     }
 }
 
-/// The name of the secret that a certificate was made from. Its issuer stands there as plain text.
+/// Returns the name of the secret that issued a certificate. The issuer appears in the DER encoding as plain text.
 fn find_secret_name(certificate: &[u8]) -> Option<String> {
     let at = certificate.windows(CA_NAME_PREFIX.len()).position(|part| part == CA_NAME_PREFIX.as_bytes())?;
     let name =
@@ -77,7 +77,7 @@ fn find_secret_name(certificate: &[u8]) -> Option<String> {
     Some(name.map(|byte| char::from(*byte)).collect())
 }
 
-/// The secrets that these authorities come from, in words.
+/// Describes the trust roots for error messages, naming their secrets if they have any.
 pub(super) fn describe_roots(roots: &RootCertStore) -> String {
     let names: Vec<String> = roots.roots.iter().filter_map(|root| find_secret_name(&root.subject)).collect();
     if names.is_empty() { "the CA in --tls-ca".to_owned() } else { format!("secret {}", names.join(" and ")) }
@@ -128,7 +128,7 @@ impl ServerCertVerifier for CertificateVerifier {
     }
 }
 
-/// The same for a node that connects.
+/// Verifies the client certificate of a connecting peer.
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     verifier: CertificateVerifier,
@@ -192,9 +192,9 @@ impl ClientCertVerifier for PeerVerifier {
     }
 }
 
-/// Asks clients for the certificate of a node, and lets all others in, too. Some libraries send whatever certificate
-/// they have. Whether it is one of a node is looked up after the handshake, which only shows that the client has its
-/// key.
+/// Requests a node certificate from clients, but accepts any certificate or none, because some libraries send whatever
+/// certificate they have. The handshake only proves possession of the key; whether the certificate identifies a node is
+/// checked afterward.
 #[derive(Debug)]
 pub(super) struct OptionalClientVerifier(pub(super) Arc<PeerVerifier>);
 

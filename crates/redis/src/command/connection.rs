@@ -1,4 +1,4 @@
-//! Commands about the connection itself.
+//! Parsing of connection commands: `HELLO`, `AUTH`, `SELECT` and `CLIENT`.
 
 use bytes::Bytes;
 
@@ -80,7 +80,7 @@ pub(super) fn parse_client(args: &[Bytes]) -> Result<ClientCommand, Reply> {
     }
 }
 
-/// Checks a name and copies it, so that the buffer that it was read into is not kept as long as the connection.
+/// Validates a name and copies it, so that it does not keep the read buffer alive for the life of the connection.
 fn validate_name(label: &str, name: &[u8]) -> Result<Bytes, Reply> {
     if !name.iter().all(u8::is_ascii_graphic) {
         return Err(Reply::err(format_args!("{label} cannot contain spaces, newlines or special characters.")));

@@ -1,4 +1,4 @@
-//! Parses requests. Errors are those of Redis.
+//! Parses requests into commands. Error messages match those of Redis.
 
 use bytes::Bytes;
 
@@ -13,10 +13,10 @@ use crate::{
     text::{printable, printable_lowercase},
 };
 
-/// The error about an unknown command repeats at most so many bytes of its arguments.
+/// The maximum number of argument bytes echoed in an "unknown command" error.
 const ECHOED_ARGS_BYTES_MAX: usize = 128;
 
-/// Parses a request. An error is the reply that Redis would give.
+/// Parses a request. On failure, returns the error reply that Redis would send.
 pub fn parse(request: &Request) -> Result<Command, Reply> {
     let Some((name, args)) = request.words.split_first() else { return Err(Reply::err("empty request")) };
     let spec = CommandSpec::find(name).ok_or_else(|| unknown_command(name, args))?;
@@ -46,7 +46,7 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
             Ok(Command::Eval { body: request.words[1].clone(), keys, args })
         }
         "evalsha" => {
-            // Checked before the other arguments, as in Redis: a name that is no SHA-1 is that of no known script.
+            // As in Redis, check this before the other arguments, and report a malformed SHA-1 as an unknown script.
             let no_script = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
             let sha1 = Sha1::from_hex(&args[0]).ok_or_else(no_script)?;
             let (keys, args) = split_keys_and_args(&args[1..])?;
@@ -64,19 +64,19 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
         })),
         known => match KeyOperation::parse(known, args) {
             Ok(call) => Ok(Command::Keys(KeyCommand::new(known, call))),
-            // Servers before 8.4 do not know the command at all. Libraries then use their scripts instead.
+            // Respond like Redis before 8.4, which has no `DELEX`, so that libraries fall back to their scripts.
             Err(ArgumentError::Unsupported(_)) if known == "delex" => Err(unknown_command(name, args)),
             Err(error) => Err(Reply::Error(error.into_message())),
         },
     }
 }
 
-/// The error about a wrong number of arguments. `name` is that of a command, or `command|subcommand`.
+/// Returns the "wrong number of arguments" error. `name` is `command` or `command|subcommand`.
 pub(super) fn wrong_arity(name: &str) -> Reply {
     Reply::err(format_args!("wrong number of arguments for '{name}' command"))
 }
 
-/// The error about an unknown subcommand. `of` is the command, in upper case.
+/// Returns the "unknown subcommand" error. `command` must be in upper case.
 pub(super) fn unknown_subcommand(command: &str, name: &[u8]) -> Reply {
     Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", printable(name)))
 }
@@ -107,7 +107,7 @@ fn parse_script(args: &[Bytes]) -> Result<ScriptCommand, Reply> {
     }
 }
 
-/// Splits what follows the script: the number of keys, the keys, and the other arguments.
+/// Splits the arguments after the script (`numkeys key… arg…`) into keys and other arguments.
 fn split_keys_and_args(words: &[Bytes]) -> Result<(Vec<Bytes>, Vec<Bytes>), Reply> {
     let (count, words) = words.split_first().ok_or_else(|| wrong_arity("eval"))?;
     let count = parse_integer(count).map_err(|error| Reply::Error(error.into_message()))?;

@@ -1,11 +1,11 @@
-//! `SENTINEL …`: by these commands clients find a server that lives.
+//! `SENTINEL` commands, which clients use to find an available server.
 
 use bytes::Bytes;
 
 use super::parse::{unknown_subcommand, wrong_arity};
 use crate::{Reply, text::printable_lowercase};
 
-/// `SENTINEL …`, with the name of a master where it takes one.
+/// A `SENTINEL` subcommand, with the master name if it takes one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SentinelCommand {
     /// `GET-MASTER-ADDR-BY-NAME name`.
@@ -14,7 +14,7 @@ pub enum SentinelCommand {
     Master(Bytes),
     /// `MASTERS`.
     Masters,
-    /// `REPLICAS name`, and `SLAVES name` as older clients call it.
+    /// `REPLICAS name`, or its older alias `SLAVES name`.
     Replicas(Bytes),
     /// `SENTINELS name`.
     Sentinels(Bytes),

@@ -1,19 +1,19 @@
-//! The table of commands: their names, how many words they take, and what `COMMAND` tells of them.
+//! The command table: names, arities, and the metadata that `COMMAND` returns.
 
 use bytes::Bytes;
 
 use super::parse::{unknown_subcommand, wrong_arity};
 use crate::{Reply, text::printable_lowercase};
 
-/// A command, as `COMMAND` describes it.
+/// A command's metadata, as reported by `COMMAND`.
 #[derive(Debug)]
 pub(crate) struct CommandSpec {
-    /// In lower case.
+    /// The name in lower case.
     pub(crate) name: &'static str,
-    /// The number of words, with the name. Negative: at least so many.
+    /// The number of words, including the name. `-n` means at least `n`.
     arity: i64,
     flags: &'static [&'static str],
-    /// The positions of the first and the last key, and the step between two keys. All 0: no keys, or none at fixed
+    /// The positions of the first and last key, and the step between keys. All zero if the command has no keys at fixed
     /// positions.
     key_positions: (i64, i64, i64),
     summary: &'static str,
@@ -118,23 +118,22 @@ static COMMANDS: &[CommandSpec] = &[
 ];
 
 impl CommandSpec {
-    /// Finds a command by its name, in upper or lower case.
+    /// Looks up a command by name, ignoring case.
     pub(crate) fn find(name: &[u8]) -> Option<&'static Self> {
         COMMANDS.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// Whether it can have so many words, with its name.
+    /// Returns whether the arity allows this many words, including the name.
     pub(crate) fn accepts_word_count(&self, words: usize) -> bool {
         let words = i64::try_from(words).unwrap_or(i64::MAX);
         if self.arity < 0 { words >= -self.arity } else { words == self.arity }
     }
 
-    /// Whether scripts can call it.
     pub(crate) fn is_allowed_in_scripts(&self) -> bool {
         !self.flags.contains(&"noscript")
     }
 
-    /// Its entry in the reply to `COMMAND`, in the ten fields of Redis 7.
+    /// Returns this command's entry in the `COMMAND` reply, in the ten-field format of Redis 7.
     fn info_reply(&self) -> Reply {
         let statuses = |words: &[&str]| Reply::Array(words.iter().map(|word| Reply::Status((*word).into())).collect());
         let (first, last, step) = self.key_positions;
@@ -158,7 +157,7 @@ impl CommandSpec {
     }
 }
 
-/// `COMMAND …`.
+/// Builds the reply to `COMMAND` and its subcommands.
 pub(super) fn command_table_reply(args: &[Bytes]) -> Result<Reply, Reply> {
     let Some((subcommand, names)) = args.split_first() else {
         return Ok(Reply::Array(COMMANDS.iter().map(CommandSpec::info_reply).collect()));

@@ -93,8 +93,7 @@ fn options_and_ttls_are_validated() {
     assert_eq!(parse_error("PERSIST k l"), "ERR wrong number of arguments for 'persist' command");
 }
 
-/// Libraries try the commands of newer servers first. If they read exactly these errors, they use their scripts
-/// instead.
+/// Libraries try newer commands first, and fall back to their scripts only on exactly these errors.
 #[test]
 fn unsupported_features_return_errors_that_libraries_expect() {
     for condition in ["IFNE v", "ifdeq 0123456789abcdef", "IFDNE 0123456789abcdef", "PERSIST"] {

@@ -1,4 +1,4 @@
-//! Combines all changes of a command into one effect, or refuses them.
+//! Combines all pending changes into one effect, or rejects them.
 
 use super::{Change, KeySlot, Keyspace};
 use crate::{CommandRejection, Effect, Evaluation, Reply};
@@ -7,7 +7,7 @@ const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the p
      acquiring, extending and releasing locks";
 
 impl Keyspace<'_> {
-    /// Ends the command with its reply.
+    /// Completes the evaluation with `reply` and the combined effect.
     pub(crate) fn finish(self, reply: Reply) -> Result<Evaluation, CommandRejection> {
         let mut effect = Effect::None;
         for (key, slot) in self.slots.iter().enumerate() {
@@ -16,7 +16,7 @@ impl Keyspace<'_> {
         Ok(self.into_evaluation(reply, effect))
     }
 
-    /// Ends a script that failed. It has no effect. In Redis, what it did before the error would stay.
+    /// Completes a failed script or transaction with no effect. Redis would keep the changes made before the error.
     pub(crate) fn finish_with_error(self, error: String) -> Evaluation {
         self.into_evaluation(Reply::Error(error), Effect::None)
     }
@@ -64,7 +64,7 @@ fn ttl_or_infinite(ttl_ms: Option<u64>) -> u64 {
     ttl_ms.unwrap_or(Effect::INFINITE_TTL_MS)
 }
 
-/// An effect of the same kind as a change, without keys.
+/// Returns an effect of the same kind as the slot's change, with no keys yet.
 fn empty_effect_for(slot: &KeySlot<'_>) -> Effect {
     match &slot.change {
         Change::Unchanged => Effect::None,

@@ -13,7 +13,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// To `MGET`, a key that is no string does not exist.
+    /// Reads one key for `MGET`, which treats a non-string key as missing.
     pub(super) fn get_or_nil(&mut self, key: usize) -> Reply {
         self.string_value(key).ok().flatten().map_or(Reply::Nil, Reply::Bulk)
     }
@@ -34,7 +34,7 @@ impl Keyspace<'_> {
         !matches!(self.observe(key), KeyView::Absent)
     }
 
-    /// `TTL` and `PTTL`.
+    /// Implements `TTL` and `PTTL`.
     pub(super) fn remaining_ttl(&mut self, key: usize, in_ms: bool) -> Reply {
         let remaining_ms = match self.observe(key) {
             KeyView::Absent => return Reply::Integer(-2),
@@ -47,7 +47,7 @@ impl Keyspace<'_> {
         Reply::Integer(i64::try_from(left).unwrap_or(i64::MAX))
     }
 
-    /// The value of a key. An error is the reply if it is no string.
+    /// Returns the value of a key, or a `WRONGTYPE` reply if it is not a string.
     pub(super) fn string_value(&mut self, key: usize) -> Result<Option<Bytes>, Reply> {
         match self.observe(key) {
             KeyView::Absent => Ok(None),
@@ -62,7 +62,7 @@ fn wrong_type() -> Reply {
     Reply::Error(format!("WRONGTYPE Operation against a key holding the wrong kind of value: {reason}"))
 }
 
-/// The bytes from `start` to `end`, with both. Negative positions count from the end.
+/// Returns the bytes from `start` to `end`, inclusive. Negative positions count from the end.
 fn byte_range(text: &Bytes, start: i64, end: i64) -> Bytes {
     let length = i64::try_from(text.len()).unwrap_or(i64::MAX);
     let absolute = |index: i64| if index < 0 { index.saturating_add(length).max(0) } else { index };

@@ -6,7 +6,7 @@ fn held(owner: &'static str, remaining_ms: u64) -> Entry {
     Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms })
 }
 
-/// Evaluates a command for keys in these states.
+/// Evaluates a command against the given key states.
 fn try_evaluate(line: &str, entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
     let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     match parse(&Request { words }).expect("understood") {
@@ -136,7 +136,7 @@ fn expire_extends_shortens_or_releases() {
     assert_eq!(reply_and_effect("PEXPIRE k 5", Entry::Absent), (Reply::Integer(0), Effect::None));
     assert_eq!(rejection_kind("PEXPIRE k 5", &[Entry::InLockDelay { remaining_ms: 5 }]), "lock_delay");
     assert_eq!(rejection_kind("PEXPIRE k 5", &[Entry::OtherMode]), "other_mode");
-    // A policy depends on whether the time becomes shorter, and that depends on the time left.
+    // The policy applies only if the TTL is shortened, which depends on the remaining TTL.
     assert!(evaluate("PEXPIRE k 900", &[held("me", 5)]).ttl_observed);
 }
 

@@ -1,4 +1,4 @@
-//! Operations that change keys.
+//! Operations that modify keys.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ impl Keyspace<'_> {
         let compares = matches!(set.condition, SetCondition::IfEqual(_));
         let old = match self.string_value(key) {
             Ok(old) => old,
-            // A key that is no string has no value to compare or to return.
+            // A non-string key has no value to compare or return.
             Err(wrong_type) if compares || set.returns_previous => return Ok(wrong_type),
             Err(_) => None,
         };
@@ -33,7 +33,7 @@ impl Keyspace<'_> {
         })
     }
 
-    /// `SETNX` and `MSETNX`: set all keys or none.
+    /// Implements `SETNX` and `MSETNX`, which set all keys or none.
     pub(super) fn set_all_if_absent(&mut self, keys: &[usize], values: &[Bytes]) -> Result<Reply, CommandRejection> {
         if keys.iter().any(|key| self.exists(*key)) {
             return Ok(Reply::Integer(0));
@@ -44,7 +44,8 @@ impl Keyspace<'_> {
         Ok(Reply::Integer(1))
     }
 
-    /// Sets the value of a key that was looked at. A held lock keeps its owner, so only the same value can be set.
+    /// Sets the value of a key, which must already have been observed. A held lock cannot change owner, so it can only
+    /// be set to its current value.
     pub(super) fn set_value(
         &mut self,
         key: usize,
@@ -88,7 +89,7 @@ impl Keyspace<'_> {
         Ok(integer_reply(deleted))
     }
 
-    /// `DELEX key IFEQ value`.
+    /// Implements `DELEX key IFEQ value`.
     pub(super) fn delete_if_equal(
         &mut self,
         key: usize,
@@ -118,7 +119,7 @@ impl Keyspace<'_> {
             KeyView::WrongType => return Err(self.unmodifiable_rejection(key)),
         };
         self.ttl_observed |= condition.if_longer || condition.if_shorter;
-        // A key without a time to live lives longer than any other.
+        // A key without a TTL is treated as having an infinite one.
         let is_longer = remaining_ms.is_some_and(|left| i128::from(ms) > i128::from(left));
         let is_shorter = remaining_ms.is_none_or(|left| i128::from(ms) < i128::from(left));
         if (condition.if_no_ttl && remaining_ms.is_some())
@@ -135,7 +136,7 @@ impl Keyspace<'_> {
         Ok(Reply::Integer(1))
     }
 
-    /// `PERSIST`: removes the time to live of a key.
+    /// Implements `PERSIST`, which removes a key's TTL.
     pub(super) fn persist(&mut self, key: usize) -> Result<Reply, CommandRejection> {
         match self.observe(key) {
             KeyView::Absent | KeyView::String { remaining_ms: None, .. } => return Ok(Reply::Integer(0)),
@@ -144,7 +145,7 @@ impl Keyspace<'_> {
         Ok(Reply::Integer(1))
     }
 
-    /// Sets the time left of an existing key. None: for ever.
+    /// Sets the TTL of an existing key. `None` removes it.
     fn set_ttl(&mut self, key: usize, remaining_ms: Option<u64>) -> Result<(), CommandRejection> {
         let slot = &mut self.slots[key];
         match (&mut slot.change, slot.entry) {
@@ -155,14 +156,14 @@ impl Keyspace<'_> {
         Ok(())
     }
 
-    /// Sets the time left of a held key. None: for ever.
+    /// Sets the TTL of a held key. `None` removes it.
     fn extend(&mut self, key: usize, ttl_ms: Option<u64>) {
         let slot = &mut self.slots[key];
         let mut unchecked = false;
         if let Entry::Held(held) = slot.entry
             && !slot.owner_checked
         {
-            // The policy depends on whether the time becomes shorter, and that depends on the time left now.
+            // The policy applies only if the TTL is shortened, which depends on the current remaining TTL.
             self.ttl_observed = true;
             unchecked = ttl_ms.is_none_or(|ttl_ms| ttl_ms < held.remaining_ms);
         }
@@ -173,7 +174,7 @@ impl Keyspace<'_> {
     fn release(&mut self, key: usize) -> Result<(), CommandRejection> {
         let slot = &mut self.slots[key];
         slot.change = match (&slot.change, slot.entry) {
-            // The same command has taken the key, so nothing is left of both.
+            // The key was acquired earlier in this evaluation, so the two changes cancel out.
             (Change::Acquired { .. }, _) => Change::Unchanged,
             (_, Entry::Held(_)) => Change::Released { unchecked: !slot.owner_checked },
             _ => return Err(self.unmodifiable_rejection(key)),

@@ -1,4 +1,4 @@
-//! Inline commands, as people type them: words between blanks, with quotes and escapes.
+//! Inline commands: whitespace-separated words, with quotes and escapes.
 
 use bytes::Bytes;
 
@@ -6,8 +6,8 @@ use super::{Decoder, ProtocolError};
 
 /// Splits a line into words.
 ///
-/// Refuses the first lines of HTTP. A web page can make a browser send a request to this port, with commands in its
-/// body, and they must not be carried out.
+/// Rejects lines that start with `POST` or `Host:`. A web page can make a browser send an HTTP request to this port
+/// with commands in its body, and those must not be executed.
 pub(super) fn split_words(line: &[u8]) -> Result<Vec<Bytes>, ProtocolError> {
     let mut rest = LineCursor(line);
     let mut words = Vec::new();
@@ -25,7 +25,7 @@ pub(super) fn split_words(line: &[u8]) -> Result<Vec<Bytes>, ProtocolError> {
     Ok(words)
 }
 
-/// The rest of a line.
+/// The unparsed remainder of a line.
 struct LineCursor<'a>(&'a [u8]);
 
 impl LineCursor<'_> {
@@ -82,7 +82,7 @@ impl LineCursor<'_> {
         }
     }
 
-    /// The byte that an escape between double quotes stands for.
+    /// Reads an escape sequence inside double quotes and returns the byte that it denotes.
     fn read_escape(&mut self) -> Option<u8> {
         if let [b'x', high, low, rest @ ..] = self.0
             && let (Some(high), Some(low)) = (hex_digit_value(*high), hex_digit_value(*low))
@@ -114,7 +114,6 @@ fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | 11 | 12 | 0)
 }
 
-/// The value of a hexadecimal digit.
 pub(crate) fn hex_digit_value(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
 }

@@ -2,7 +2,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{Decoder, Request};
 
-/// All requests in these bytes, and the error at the end.
+/// Returns all requests in `bytes` and the final error, if any.
 fn decode(bytes: &[u8]) -> (Vec<Request>, Option<String>) {
     Decoder::decode_chunks([bytes])
 }

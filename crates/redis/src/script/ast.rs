@@ -1,11 +1,10 @@
-//! The syntax tree of a script. Its names are resolved: a variable is a slot, and a global is one of the few that there
-//! are.
+//! The syntax tree of a script. Names are already resolved: variables to slots, and globals to the few supported ones.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// Statements, one after the other.
+/// A sequence of statements.
 #[derive(Debug, Default)]
 pub(super) struct Block {
     pub(super) statements: Vec<Statement>,
@@ -32,12 +31,12 @@ pub(super) enum StatementKind {
     Break,
 }
 
-/// How a loop goes through a table.
+/// The iterator of a generic `for` loop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IteratorKind {
-    /// The list, up to the first nil.
+    /// Visits the array part, up to the first nil.
     Ipairs,
-    /// The list, then the other fields.
+    /// Visits the array part, then the other fields.
     Pairs,
 }
 
@@ -47,19 +46,19 @@ pub(super) enum AssignTarget {
     Field(Expression, Expression),
 }
 
-/// Where a variable is.
+/// A resolved reference to a variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum VariableRef {
-    /// A variable of the function itself.
+    /// A local variable of the current function.
     Slot(usize),
-    /// A variable of a function around it.
+    /// A variable captured from an enclosing function.
     Captured(usize),
 }
 
 #[derive(Debug)]
 pub(super) struct Expression {
     pub(super) line: u32,
-    /// The depth of the tree below it. Parser and interpreter go down the tree on the stack, so it is bounded.
+    /// The height of this subtree. It is limited because the parser and the interpreter are recursive.
     pub(super) depth: u32,
     pub(super) kind: ExpressionKind,
 }
@@ -75,11 +74,11 @@ pub(super) enum ExpressionKind {
     Argv,
     Builtin(Builtin),
     Function(Arc<Function>),
-    /// The list, and the fields with keys.
+    /// A table constructor, with its positional and keyed fields.
     Table(Vec<Expression>, Vec<(Expression, Expression)>),
     Index(Box<Expression>, Box<Expression>),
     Call(Box<Expression>, Vec<Expression>),
-    /// It has one value, and cannot be assigned to.
+    /// An expression in parentheses, which yields exactly one value and is not assignable.
     Parenthesized(Box<Expression>),
     Unary(UnaryOp, Box<Expression>),
     Binary(BinaryOp, Box<Expression>, Box<Expression>),
@@ -111,12 +110,12 @@ pub(super) enum BinaryOp {
     GreaterOrEqual,
 }
 
-/// A function of a script. Its parameters are its first slots.
+/// A function defined in a script. Parameters occupy the first slots.
 #[derive(Debug)]
 pub(super) struct Function {
     pub(super) parameter_count: usize,
     pub(super) slot_count: usize,
-    /// The captured variables, as the function around it knows them.
+    /// The captured variables, as references in the enclosing function.
     pub(super) captures: Vec<VariableRef>,
     pub(super) body: Block,
 }
@@ -144,7 +143,7 @@ pub(super) enum Builtin {
 }
 
 impl Builtin {
-    /// Finds a function by the name of its library, if it has one, and its own.
+    /// Looks up a built-in function by library and name. `library` is `None` for global functions.
     pub(super) fn find(library: Option<&str>, name: &str) -> Option<Self> {
         Some(match (library, name) {
             (Some("redis"), "call") => Self::Call,

@@ -1,4 +1,4 @@
-//! Runs a script: goes through its syntax tree, with bounds on steps, memory and depth.
+//! A tree-walking interpreter with limits on steps, memory and depth.
 
 mod builtins;
 mod commands;
@@ -18,25 +18,25 @@ use super::{
 };
 use crate::{CommandRejection, Entry, Evaluation, Reply, command::dedup_keys, keyspace::Keyspace};
 
-/// The most steps of a run. A step is a node of the tree, or something that costs as much.
+/// The maximum number of steps per run. A step is one syntax tree node, or work of similar cost.
 const STEPS_MAX: u32 = 100_000;
-/// The most bytes that a run allocates for strings, tables and its reply. Freed ones count, too.
+/// The maximum number of bytes that a run may allocate for strings, tables and its reply, including freed ones.
 const MEMORY_BYTES_MAX: usize = 4 << 20;
-/// More keys do not raise [`Budget::small`]. One request acquires no more locks.
+/// Keys beyond this number do not increase [`Budget::small`], because a request cannot acquire more locks.
 const SMALL_BUDGET_KEYS_MAX: usize = 64;
-/// How deep functions, blocks and expressions may be nested while they run.
+/// The maximum nesting depth of calls, blocks and expressions at run time.
 const DEPTH_MAX: u32 = 120;
-/// What a value costs in a table or variable.
+/// The memory charged for a value in a table or variable.
 const VALUE_BYTES: usize = size_of::<Value>();
-/// Comparing, searching or copying so many bytes is a step.
+/// Comparing, searching or copying this many bytes costs one step.
 const BYTES_PER_STEP: usize = 256;
 
-/// Why a run ends early.
+/// The reason why a run ended early.
 #[derive(Debug)]
 pub(super) enum Abort {
-    /// The script failed. This is the text of the reply, as in Redis.
+    /// The script raised an error. Contains the reply text, worded as in Redis.
     Error(String),
-    /// The script does something that is not supported.
+    /// The script did something unsupported or exceeded a limit.
     Rejected(CommandRejection),
 }
 
@@ -46,20 +46,20 @@ impl From<CommandRejection> for Abort {
     }
 }
 
-/// One run of a script.
+/// The state of one script run.
 #[derive(Debug)]
 pub(super) struct Interpreter<'a> {
     sha1: Sha1,
     keyspace: Keyspace<'a>,
     key_indices: HashMap<Bytes, usize>,
-    /// All variables of the run. None is freed, and the bound on memory bounds their number.
+    /// The storage for all variables. Cells are never freed; the memory budget limits their number.
     cells: Vec<Value>,
     tables: Vec<Table>,
     budget: Budget,
     depth: u32,
 }
 
-/// What a run may still take. The scripts of one transaction share it.
+/// The steps and memory that a run has left. The scripts of a transaction share one budget.
 #[derive(Debug, Clone, Copy)]
 pub struct Budget {
     steps: u32,
@@ -67,14 +67,14 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Enough for the scripts of lock libraries over so many keys: 1 % of the full budget, and 0.1 % for each key.
+    /// Returns a budget that is sufficient for the scripts of lock libraries: 1% of the full budget, plus 0.1% per key.
     #[must_use]
     pub fn small(keys: usize) -> Self {
         let per_mille = 10 + keys.min(SMALL_BUDGET_KEYS_MAX);
         Self { steps: STEPS_MAX / 1_000 * per_mille as u32, memory_bytes: MEMORY_BYTES_MAX / 1_000 * per_mille }
     }
 
-    /// Whether a script was refused because it used up its budget.
+    /// Returns whether a script was rejected for exhausting its budget.
     #[must_use]
     pub fn was_exceeded(rejection: &CommandRejection) -> bool {
         matches!(rejection.kind, "steps" | "memory")
@@ -96,35 +96,35 @@ pub(super) struct Invocation<'a> {
     pub(super) args: &'a [Bytes],
 }
 
-/// The end of a run, with its keyspace.
+/// The result of a run, with its keyspace and remaining budget.
 #[derive(Debug)]
 pub(crate) struct RunOutcome<'a> {
     pub(crate) keyspace: Keyspace<'a>,
     pub(crate) budget: Budget,
-    /// An error is one of the script itself, as the text of the reply.
+    /// The reply, or the text of an error that the script raised.
     pub(crate) result: Result<Reply, String>,
 }
 
-/// The cells of the variables of a call.
+/// Maps the variables of one function call to their cells.
 #[derive(Debug)]
 struct Frame {
     slots: Vec<usize>,
     captured: Vec<usize>,
 }
 
-/// The index of `KEYS` among the tables of a run.
+/// The index of `KEYS` in `Interpreter::tables`.
 const KEYS_TABLE_INDEX: usize = 0;
-/// The index of `ARGV` among the tables of a run.
+/// The index of `ARGV` in `Interpreter::tables`.
 const ARGV_TABLE_INDEX: usize = 1;
 
-/// Runs a script for keys in these states. The result has indices in `program.keys`.
+/// Runs a script against the given key states. Key indices in the result refer to `invocation.keys`.
 pub(super) fn run(
     invocation: Invocation<'_>,
     entries: &[Entry],
     budget: Budget,
 ) -> Result<Evaluation, CommandRejection> {
     let (unique, arg_key_indices) = dedup_keys(invocation.keys);
-    // A key that is named twice has the index of its first mention.
+    // A duplicate key is identified by its first position.
     let mut first_positions = vec![0; unique.len()];
     for (position, key) in arg_key_indices.iter().enumerate().rev() {
         first_positions[*key] = position;
@@ -142,7 +142,8 @@ pub(super) fn run(
     Ok(evaluation)
 }
 
-/// Runs a script over a keyspace that earlier commands may have changed. `key_indices`: where its keys are in there.
+/// Runs a script on a keyspace that earlier commands may have changed. `key_indices` maps the script's keys to their
+/// indices in that keyspace.
 pub(super) fn run_in_keyspace<'a>(
     keyspace: Keyspace<'a>,
     key_indices: HashMap<Bytes, usize>,
@@ -167,7 +168,7 @@ impl Interpreter<'_> {
         self.value_to_reply(&first)
     }
 
-    /// Counts steps. Refuses the script beyond the bound.
+    /// Deducts steps from the budget, and rejects the script if it is exhausted.
     fn charge_steps(&mut self, steps: u32) -> Result<(), Abort> {
         match self.budget.steps.checked_sub(steps) {
             Some(left) => {
@@ -178,12 +179,12 @@ impl Interpreter<'_> {
         }
     }
 
-    /// Counts the steps that it takes to look at so many bytes.
+    /// Charges the steps for processing this many bytes.
     fn charge_steps_for_bytes(&mut self, bytes: usize) -> Result<(), Abort> {
         self.charge_steps(u32::try_from(bytes / BYTES_PER_STEP).unwrap_or(u32::MAX))
     }
 
-    /// Counts memory, before it is allocated. Refuses the script beyond the bound.
+    /// Deducts memory from the budget, and rejects the script if it is exhausted. Call this before allocating.
     fn charge_memory(&mut self, bytes: usize) -> Result<(), Abort> {
         match self.budget.memory_bytes.checked_sub(bytes) {
             Some(left) => {
@@ -194,7 +195,7 @@ impl Interpreter<'_> {
         }
     }
 
-    /// Runs a part of the script one level deeper on the stack.
+    /// Calls `run` one nesting level deeper, enforcing `DEPTH_MAX`.
     fn run_nested<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Abort>) -> Result<T, Abort> {
         if self.depth == DEPTH_MAX {
             return Err(self.rejection("depth", format_args!("it exceeds the maximum depth of {DEPTH_MAX} levels")));
@@ -224,17 +225,17 @@ impl Interpreter<'_> {
         })
     }
 
-    /// A refusal, because this line does something outside the subset.
+    /// Returns a rejection for a construct on `line` that is outside the supported subset.
     fn unsupported(&self, line: u32, what: impl std::fmt::Display) -> Abort {
         Abort::Rejected(super::unsupported(self.sha1, line, what))
     }
 
-    /// An error of the script itself, as Redis words it.
+    /// Returns a Lua runtime error, worded as in Redis.
     fn runtime_error(&self, line: u32, text: impl std::fmt::Display) -> Abort {
         self.script_error(line, &format!("ERR user_script:{line}: {text}"))
     }
 
-    /// An error reply that ends the script, as Redis words it.
+    /// Returns an error that ends the script, with its SHA-1 and line appended as in Redis.
     fn script_error(&self, line: u32, message: &str) -> Abort {
         Abort::Error(format!("{message} script: {}, on @user_script:{line}.", self.sha1))
     }

@@ -1,22 +1,21 @@
-//! The tokens of a script.
+//! The lexer for scripts.
 
 use bytes::Bytes;
 
 use super::number;
 
-/// A token.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token {
-    /// A keyword or a sign.
+    /// A keyword or symbol.
     Reserved(&'static str),
     Name(String),
     String(Bytes),
     Number(f64),
-    /// Follows the last token.
+    /// The end of the input.
     End,
 }
 
-/// What is not in the subset, and where.
+/// A syntax error or unsupported construct, with its line number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ParseError {
     pub(super) line: u32,
@@ -28,13 +27,13 @@ const KEYWORDS: [&str; 21] = [
     "repeat", "return", "then", "true", "until", "while",
 ];
 
-/// Longer signs come first, so that no shorter one hides them.
+/// Longer symbols come first, so that the longest match wins.
 const SYMBOLS: [&str; 26] = [
     "...", "..", "==", "~=", "<=", ">=", "+", "-", "*", "/", "%", "^", "#", "<", ">", "=", "(", ")", "{", "}", "[",
     "]", ";", ":", ",", ".",
 ];
 
-/// All tokens of a script, with their lines. The last one is `End`.
+/// Returns all tokens with their line numbers. The last token is always `End`.
 pub(super) fn tokenize(body: &[u8]) -> Result<Vec<(Token, u32)>, ParseError> {
     let mut lexer = Lexer { rest: body, line: 1 };
     let mut tokens = Vec::new();
@@ -60,7 +59,7 @@ impl<'a> Lexer<'a> {
         Err(ParseError { line: self.line, message: message.into() })
     }
 
-    /// Takes bytes off the front, and counts the lines in them.
+    /// Consumes this many bytes and updates the line number.
     fn take(&mut self, bytes: usize) -> &'a [u8] {
         let (taken, rest) = self.rest.split_at(bytes);
         self.rest = rest;
@@ -147,7 +146,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The byte that an escape stands for.
+    /// Reads an escape sequence and returns the byte that it denotes.
     fn read_escape(&mut self) -> Result<u8, ParseError> {
         let digits = self.rest.iter().take(3).take_while(|byte| byte.is_ascii_digit()).count();
         if digits > 0 {
@@ -170,7 +169,8 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// A text in long brackets, as in `[[…]]` or `[==[…]==]`. None: none begins here.
+    /// Reads text in long brackets, such as `[[…]]` or `[==[…]==]`. Returns `None` if the input does not start with
+    /// one.
     fn read_long_bracket(&mut self) -> Result<Option<Bytes>, ParseError> {
         let [b'[', rest @ ..] = self.rest else { return Ok(None) };
         let level = rest.iter().take_while(|byte| **byte == b'=').count();
@@ -184,7 +184,7 @@ impl<'a> Lexer<'a> {
         };
         self.take(level + 2 + length + closing.len());
         let text = &inside[..length];
-        // A line break right after the opening brackets does not count.
+        // Lua skips a line break that directly follows the opening bracket.
         let text = text.strip_prefix(b"\r\n").or_else(|| text.strip_prefix(b"\n")).unwrap_or(text);
         Ok(Some(Bytes::copy_from_slice(text)))
     }

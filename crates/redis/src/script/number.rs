@@ -1,14 +1,14 @@
-//! Reads the numbers of scripts, and writes them as C's `%g` does.
+//! Parses Lua numbers and formats them like C's `%g`.
 
-/// Significant digits of a number that becomes text in a script.
+/// The significant digits used when a script converts a number to a string.
 pub(super) const STRING_PRECISION: usize = 14;
-/// Significant digits of a number that is an argument of a command.
+/// The significant digits used when a number is passed as a command argument.
 pub(super) const ARGUMENT_PRECISION: usize = 17;
 
-/// The longest text that is read as a number, in bytes. More digits would only cost time.
+/// The maximum length of a string that is parsed as a number. More digits would only cost time.
 const NUMERAL_BYTES_MAX: usize = 512;
 
-/// The number that a text stands for. Blanks around it do not count.
+/// Parses a number, ignoring surrounding whitespace.
 pub(super) fn parse(text: &[u8]) -> Option<f64> {
     if text.len() > NUMERAL_BYTES_MAX {
         return None;
@@ -24,7 +24,7 @@ pub(super) fn parse(text: &[u8]) -> Option<f64> {
         }
         u64::from_str_radix(hex, 16).ok()? as f64
     } else {
-        // Rust reads words like "inf" as numbers, and a script does not.
+        // Rust parses words such as "inf" as numbers, but scripts must not.
         if !digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'e' | b'E' | b'+' | b'-')) {
             return None;
         }
@@ -36,7 +36,7 @@ pub(super) fn parse(text: &[u8]) -> Option<f64> {
     Some(if negative { -number } else { number })
 }
 
-/// Writes a number with so many significant digits, in fixed or exponential notation, without zeros at the end.
+/// Formats a number with `digits` significant digits, in fixed or exponential notation, without trailing zeros.
 pub(super) fn to_string(number: f64, digits: usize) -> String {
     if number.is_nan() {
         return if number.is_sign_negative() { "-nan".into() } else { "nan".into() };

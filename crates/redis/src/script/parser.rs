@@ -1,4 +1,4 @@
-//! Parses statements. Depth is bounded, and all names are resolved.
+//! Parses statements, limiting the nesting depth and resolving all names.
 
 mod expression;
 mod scopes;
@@ -12,10 +12,10 @@ use super::{
     lexer::{ParseError, Token, tokenize},
 };
 
-/// How deep blocks and expressions may be inside each other.
+/// The maximum nesting depth of blocks and expressions.
 const NESTING_MAX: u32 = 40;
 
-/// Parses a script, which is the body of a function without parameters.
+/// Parses a script as the body of a function without parameters.
 pub(super) fn parse(body: &[u8]) -> Result<Function, ParseError> {
     let mut parser = Parser { tokens: tokenize(body)?, position: 0, nesting: 0, scopes: Scopes::default() };
     parser.scopes.begin_function();
@@ -73,7 +73,7 @@ impl Parser {
         Err(ParseError { line: self.current_line(), message: what.into() })
     }
 
-    /// The next token, as messages show it.
+    /// Describes the next token for an error message.
     fn describe_token(&self) -> String {
         match self.peek() {
             Token::Reserved(fixed) => format!("'{fixed}'"),
@@ -95,7 +95,7 @@ impl Parser {
         }
     }
 
-    /// Runs a part of the parser one level deeper.
+    /// Calls `parse` one nesting level deeper, enforcing `NESTING_MAX`.
     fn parse_nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, ParseError>) -> Result<T, ParseError> {
         if self.nesting == NESTING_MAX {
             return self.error(format!("more than {NESTING_MAX} levels of nesting"));
@@ -106,7 +106,7 @@ impl Parser {
         parsed
     }
 
-    /// Parses statements up to a word that ends a block, in a scope of their own.
+    /// Parses statements in a new scope, up to a token that ends the block.
     fn parse_block(&mut self) -> Result<Block, ParseError> {
         let scope = self.scopes.begin_scope();
         let block = self.parse_nested(Self::parse_statements);
@@ -171,7 +171,7 @@ impl Parser {
 
     fn parse_local_function(&mut self) -> Result<StatementKind, ParseError> {
         let name = self.expect_name()?;
-        // It is declared before its body, so that it can call itself.
+        // Declare the function before parsing its body, so that it can call itself.
         let slot = self.declare(name)?;
         let function = self.parse_function_body()?;
         Ok(StatementKind::LocalFunction { slot, function })
@@ -183,7 +183,7 @@ impl Parser {
             names.push(self.expect_name()?);
         }
         let values = if self.eat("=") { self.parse_expression_list()? } else { Vec::new() };
-        // Declared after the values, which do not know these names yet.
+        // Declare the names last, because they are not in scope in their own initializers.
         let slots = names.into_iter().map(|name| self.declare(name)).collect::<Result<_, _>>()?;
         Ok(StatementKind::Local { slots, values })
     }

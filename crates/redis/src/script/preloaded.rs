@@ -1,14 +1,14 @@
-//! Scripts that each node has without a client loading them.
+//! Scripts that are available on every node without being loaded by a client.
 //!
-//! redis-py answers `NOSCRIPT` by loading the script, and then calls it by its name again. It may use two connections
-//! for that. Behind a load balancer these may lead to two nodes, and the lock would not be released or extended.
+//! On `NOSCRIPT`, redis-py loads the script and retries `EVALSHA`, possibly on a different connection. Behind a load
+//! balancer, the two connections may reach different nodes, and the lock would not be released or extended.
 //!
-//! The script that releases is the same in redis-py 3.5 to 8.2.1. The other two are here twice: as in 3.5 to 7.1, and
-//! as in 8.2.1.
+//! The release script is identical in redis-py 3.5 to 8.2.1. The other two scripts have two versions each: one for 3.5
+//! to 7.1, and one for 8.2.1.
 
 use super::{Script, Sha1};
 
-/// The names of the scripts of `redis.lock.Lock`, and scripts of our own that do the same.
+/// The SHA-1s of the scripts of `redis.lock.Lock`, each with our own equivalent implementation.
 const PRELOADED: [(&str, &str); 5] = [
     (
         "c3f8721cbb97f72bc19e972846bd7aaf91901658",
@@ -30,7 +30,7 @@ const PRELOADED: [(&str, &str); 5] = [
          redis.call('pexpire', KEYS[1], ARGV[2])
          return 1",
     ),
-    // These two ignore a time that would release the lock.
+    // These two ignore a non-positive TTL, which would release the lock.
     (
         "f335028e570b0f7f958d558097d9857b8dd9b09b",
         "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
@@ -49,7 +49,7 @@ const PRELOADED: [(&str, &str); 5] = [
 ];
 
 impl Script {
-    /// The scripts that each node must have, for libraries that do not send theirs to the right node.
+    /// Returns the scripts that every node must have, because libraries may load them on the wrong node.
     #[must_use]
     pub fn preloaded() -> Vec<Self> {
         let script = |(name, body): (&str, &str)| {

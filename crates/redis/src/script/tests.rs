@@ -1,4 +1,4 @@
-//! Programs like those of lock libraries.
+//! Tests with scripts like those of lock libraries.
 
 mod language;
 mod limits;
@@ -12,7 +12,7 @@ fn held(owner: &'static str) -> Entry {
     Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000 })
 }
 
-/// Runs a script over as many keys as there are entries: `k0`, `k1`, …
+/// Runs a script with one key per entry, named `k0`, `k1`, …
 fn run(body: &str, args: &[&str], entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
     let keys: Vec<_> = (0..entries.len()).map(|index| Bytes::from(format!("k{index}"))).collect();
     let args: Vec<_> = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
@@ -24,7 +24,7 @@ fn reply_and_effect(body: &str, args: &[&str], entries: &[Entry]) -> (Reply, Eff
     (evaluation.reply, evaluation.effect)
 }
 
-/// What a script without keys returns.
+/// Runs a script without keys and returns its reply.
 fn script_reply(body: &str) -> Reply {
     reply_and_effect(body, &[], &[]).0
 }
@@ -62,8 +62,7 @@ fn release_script_releases_only_for_owner() {
     assert_eq!((evaluation.observed_keys, evaluation.ttl_observed), (vec![0], false));
 }
 
-/// Spring's lock of the type `PUB_SUB_LOCK` releases like this. Clients that wait for the message try again by
-/// themselves.
+/// Spring's `PUB_SUB_LOCK` releases this way. Clients that wait for the message retry on their own.
 #[test]
 fn release_script_can_call_publish() {
     let body = "if redis.call('GET', KEYS[1]) ~= ARGV[1] or redis.call('UNLINK', KEYS[1]) ~= 1 then return false end
@@ -112,7 +111,7 @@ fn adding_to_remaining_ttl_marks_ttl_observed() {
     assert!(evaluation.ttl_observed);
 }
 
-/// Laravel refreshes its locks like this. Without a time, the lock has none afterwards.
+/// Laravel refreshes its locks this way. A TTL of 0 removes the lock's TTL.
 #[test]
 fn owner_can_remove_ttl_with_persist() {
     let refresh = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
@@ -120,7 +119,7 @@ fn owner_can_remove_ttl_with_persist() {
         return {redis.call('persist', KEYS[1]), redis.call('persist', KEYS[1]), redis.call('ttl', KEYS[1])}";
     let extend = |ttl_ms| Effect::Extend { keys: vec![0], ttl_ms, unchecked_keys: vec![] };
     assert_eq!(reply_and_effect(refresh, &["me", "60"], &[held("me")]), (Reply::Integer(1), extend(60_000)));
-    // The second time there is no time to live to remove, as in Redis.
+    // The second `PERSIST` has no TTL to remove, so it returns 0, as in Redis.
     let replies = [1, 0, -1].map(Reply::Integer).to_vec();
     assert_eq!(
         reply_and_effect(refresh, &["me", "0"], &[held("me")]),
@@ -132,7 +131,7 @@ fn owner_can_remove_ttl_with_persist() {
     assert_eq!(reply_and_effect(taken, &["me"], &[Entry::Absent]), (Reply::Integer(1), acquire));
 }
 
-/// Laravel keeps a scheduled job to one host like this.
+/// Laravel uses this to run a scheduled job on only one host.
 #[test]
 fn setex_after_exists_check_acquires_only_free_lock() {
     let add = "return redis.call('exists', KEYS[1]) == 0 and redis.call('setex', KEYS[1], ARGV[2], ARGV[1])";
@@ -141,7 +140,7 @@ fn setex_after_exists_check_acquires_only_free_lock() {
     assert_eq!(reply_and_effect(add, &["me", "60"], &[held("you")]), (Reply::Nil, Effect::None));
 }
 
-/// In the scripts of redis-py 8, no time releases the lock.
+/// The redis-py 8 scripts never release the lock, whatever TTL is passed.
 #[test]
 fn preloaded_extend_scripts_require_owner_and_never_release() {
     let run = |name: &str, args: &[&str], entry: Entry| {
@@ -228,7 +227,8 @@ fn owner_check_requires_value_supplied_by_client() {
         unchecked_keys("if redis.call('GETRANGE', KEYS[1], 0, 1) ~= 'me' then return 0 end redis.call('DEL', KEYS[1])"),
         none
     );
-    // Never compared, compared with itself, with another key, with a part of nothing, or too late.
+    // The owner is not compared at all, or is compared with itself, with another key, as an empty substring, or too
+    // late.
     assert_eq!(unchecked_keys("redis.call('DEL', KEYS[1])"), [0]);
     assert_eq!(unchecked_keys("if redis.call('GET', KEYS[1]) then redis.call('DEL', KEYS[1]) end"), [0]);
     let itself = "local a, b = redis.call('GET', KEYS[1]), redis.call('GET', KEYS[1]) .. ''

@@ -1,4 +1,4 @@
-//! The values of a running script.
+//! Runtime values of a script.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -9,50 +9,51 @@ use super::{
     number,
 };
 
-/// A value. Tables and functions are shared, and a value only refers to them.
+/// A Lua value. Tables and functions are references.
 #[derive(Debug, Clone)]
 pub(super) enum Value {
     Nil,
     Boolean(bool),
     Number(f64),
     String(LuaString),
-    /// The index of the table in the run.
+    /// An index into `Interpreter::tables`.
     Table(usize),
     Function(Rc<Closure>),
     Builtin(Builtin),
 }
 
-/// A string, and where it comes from.
+/// A string and its origin.
 #[derive(Debug, Clone)]
 pub(super) struct LuaString {
     pub(super) bytes: Bytes,
     pub(super) origin: Origin,
 }
 
-/// Where a string comes from. An owner counts as compared only with a string that was not itself read from a key.
+/// The provenance of a string. An owner counts as checked only if it is compared with a string that was not itself read
+/// from a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// The script, or its arguments.
+    /// A literal in the script, or one of its arguments.
     Client,
-    /// The value of a key, or a part of it.
+    /// The value of the key with this index, or a `GETRANGE` substring of it.
     Key(usize),
-    /// Made from something that was read from keys.
+    /// Computed from data that was read from keys.
     Derived,
 }
 
 impl Origin {
-    /// The origin of a string that is made from one of this origin.
+    /// Returns the origin of a string computed from one with this origin.
     pub(super) fn derived(self) -> Self {
         if self == Self::Client { Self::Client } else { Self::Derived }
     }
 
-    /// The origin of a string that is made from strings of both origins.
+    /// Returns the origin of a string computed from strings with both origins.
     pub(super) fn combine(self, other: Self) -> Self {
         if other == Self::Client { self.derived() } else { Self::Derived }
     }
 }
 
-/// A function, and the cells of the variables that it captured.
+/// A function and the cells of its captured variables.
 #[derive(Debug)]
 pub(super) struct Closure {
     pub(super) function: Arc<Function>,
@@ -60,7 +61,7 @@ pub(super) struct Closure {
 }
 
 impl Value {
-    /// A string that the client sent.
+    /// Creates a string with `Origin::Client`.
     pub(super) fn client_string(bytes: impl Into<Bytes>) -> Self {
         Self::String(LuaString { bytes: bytes.into(), origin: Origin::Client })
     }
@@ -80,7 +81,7 @@ impl Value {
         }
     }
 
-    /// The number that a value is, or that its text stands for.
+    /// Converts the value to a number, parsing it if it is a string.
     pub(super) fn to_number(&self) -> Option<f64> {
         match self {
             Self::Number(number) => Some(*number),
@@ -90,19 +91,19 @@ impl Value {
     }
 }
 
-/// A table: its list, and its other fields.
+/// A Lua table, with an array part and a hash part.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// The fields from 1 on. The last one is never nil.
+    /// The values at indices 1 and up. The last one is never nil.
     array: Vec<Value>,
     hash: BTreeMap<TableKey, Value>,
 }
 
-/// The key of a field that is not in the list.
+/// A key in the hash part.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum TableKey {
     Boolean(bool),
-    /// The bits of a number. Negative zero counts as zero.
+    /// The bits of an `f64`, with negative zero normalized to zero.
     Number(u64),
     String(Bytes),
 }
@@ -140,12 +141,12 @@ impl Table {
         }
     }
 
-    /// The length, as `#` tells it.
+    /// Returns the result of Lua's `#` operator.
     pub(super) fn len(&self) -> usize {
         self.array.len()
     }
 
-    /// A value of the list. The first has the index 1.
+    /// Returns the element of the array part at the 1-based `index`, or nil.
     pub(super) fn get_index(&self, index: usize) -> Value {
         index.checked_sub(1).and_then(|index| self.array.get(index)).cloned().unwrap_or(Value::Nil)
     }
@@ -161,7 +162,7 @@ impl Table {
         self.hash.get(&TableKey::String(Bytes::from_static(name.as_bytes()))).cloned().unwrap_or(Value::Nil)
     }
 
-    /// Sets a field. False: a table cannot have this key.
+    /// Sets a field. Returns false if `key` is not a valid table key.
     #[must_use]
     pub(super) fn set(&mut self, key: &Value, value: Value) -> bool {
         if let Some(index) = array_index(key)
@@ -187,7 +188,7 @@ impl Table {
         true
     }
 
-    /// Moves the fields that follow the list without a gap into it.
+    /// Moves entries whose indices directly follow the array part from the hash part into it.
     fn migrate_hash_to_array(&mut self) {
         while !self.hash.is_empty()
             && let Some(next) = self.hash.remove(&TableKey::Number(((self.array.len() + 1) as f64).to_bits()))
@@ -196,7 +197,7 @@ impl Table {
         }
     }
 
-    /// Inserts a value before the one with this index. False: the list is shorter.
+    /// Inserts a value at the 1-based `index`, shifting later elements. Returns false if `index` is out of bounds.
     #[must_use]
     pub(super) fn insert(&mut self, index: usize, value: Value) -> bool {
         if index == 0 || index > self.array.len() + 1 {
@@ -208,7 +209,7 @@ impl Table {
         true
     }
 
-    /// All keys and values, those of the list first.
+    /// Returns all key-value pairs, starting with the array part.
     pub(super) fn pairs(&self) -> Vec<(Value, Value)> {
         let list =
             self.array.iter().enumerate().map(|(index, value)| (Value::Number((index + 1) as f64), value.clone()));
@@ -216,13 +217,12 @@ impl Table {
         list.chain(self.hash.iter().map(|(key, value)| (key.to_value(), value.clone()))).collect()
     }
 
-    /// The number of fields.
     pub(super) fn entry_count(&self) -> usize {
         self.array.len() + self.hash.len()
     }
 }
 
-/// The index in a list, from 1 on, if the key is one.
+/// Returns `key` as a 1-based array index, if it is one.
 fn array_index(key: &Value) -> Option<usize> {
     match key {
         Value::Number(number) if *number >= 1.0 && *number <= 1e9 && number.fract() == 0.0 => Some(*number as usize),

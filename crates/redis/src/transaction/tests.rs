@@ -7,7 +7,7 @@ fn held(owner: &'static str) -> Entry {
     Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000 })
 }
 
-/// A transaction of these commands. After `EVAL` comes its script, which gets all keys.
+/// Builds a transaction from command lines. `EVAL` is followed by a script body, which receives all keys added so far.
 fn transaction(lines: &[&str]) -> Transaction {
     let mut transaction = Transaction::default();
     for line in lines {

@@ -1,6 +1,6 @@
-//! Makes random programs of the subset from random bytes.
+//! Generates programs in the supported Lua subset from random bytes.
 
-/// Writes a program. Each byte is a choice. After the last byte, it always chooses the simplest.
+/// Consumes one byte per choice. Once the bytes run out, it always picks the simplest option.
 struct ProgramGenerator<'a> {
     bytes: std::slice::Iter<'a, u8>,
     out: String,
@@ -11,7 +11,7 @@ struct ProgramGenerator<'a> {
 
 const DEPTH_MAX: u32 = 4;
 
-/// A program over two keys and two arguments.
+/// Generates a program that uses two keys and two arguments.
 pub(crate) fn generate_program(bytes: &[u8]) -> String {
     let mut generator =
         ProgramGenerator { bytes: bytes.iter(), out: String::new(), variables: Vec::new(), depth: 0, name_count: 0 };

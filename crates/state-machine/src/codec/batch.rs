@@ -1,4 +1,4 @@
-//! Commands, and the batches of them that log entries contain.
+//! Encoding of commands, and of the command batches that log entries contain.
 
 use bytes::Bytes;
 
@@ -6,26 +6,25 @@ use super::tail;
 use super::value::{DecodeError, VERSION, strip_version};
 use crate::{Batch, Command, LeaderStamp, LeaseId, LogTime, Operation};
 
-/// Greatest encoded size of one batch, in bytes. The proposer cuts batches well below it.
+/// Maximum encoded size of a batch, in bytes. The proposer keeps batches well below this limit.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
 
-/// Encodes one command, once, on the node that took the call.
+/// Encodes a command. This happens only once, on the node that received the request.
 #[must_use]
 pub fn encode_command(command: &Command) -> Bytes {
     Bytes::from(tail::encode(command))
 }
 
-/// Decodes one command.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
     tail::decode(bytes)
 }
 
-/// The lease that a command closes, if it does nothing else. Cheap for all others, which are longer.
+/// Returns the lease ID if the command is a `CloseLease`. Longer commands are ruled out without being decoded.
 #[must_use]
 pub fn lease_closed_by(command: &[u8]) -> Option<LeaseId> {
-    // Version, whether there is a principal, a deadline, the operation and an id.
+    // Version, principal flag, deadline, operation tag and lease ID.
     const BYTES_MAX: usize = 1 + 1 + 10 + 1 + 17;
-    // A principal follows with its length.
+    // If the flag is set, a length-prefixed principal follows.
     let principal = if command.get(1) == Some(&1) { 1 + usize::from(*command.get(2)?) } else { 0 };
     if command.len() > BYTES_MAX + principal {
         return None;
@@ -36,11 +35,11 @@ pub fn lease_closed_by(command: &[u8]) -> Option<LeaseId> {
     }
 }
 
-// A batch: version byte, at, stamping term, stamping node (u64 little endian each), number of commands (u32), then for
-// each command its length (u32) and its bytes as `encode_command` made them.
+// Batch layout: version byte; log time, leader term and leader node (little-endian u64 each); command count (u32); then
+// for each command its length (u32) and the output of `encode_command`.
 const BATCH_HEADER_BYTES: usize = 1 + 8 + 8 + 8 + 4;
 
-/// Puts commands that are already encoded into the bytes of one log entry.
+/// Builds the payload of a log entry from already encoded commands.
 #[must_use]
 pub fn encode_batch(at: LogTime, stamped_by: LeaderStamp, commands: &[Bytes]) -> Bytes {
     let size = BATCH_HEADER_BYTES + commands.iter().map(|c| 4 + c.len()).sum::<usize>();
@@ -58,7 +57,7 @@ pub fn encode_batch(at: LogTime, stamped_by: LeaderStamp, commands: &[Bytes]) ->
     Bytes::from(out)
 }
 
-/// Decodes the bytes of one log entry.
+/// Decodes the payload of a log entry.
 pub fn decode_batch(bytes: &[u8]) -> Result<Batch, DecodeError> {
     let mut input = ByteReader(strip_version(bytes, BATCH_BYTES_MAX)?);
     let at = LogTime(input.read_u64()?);

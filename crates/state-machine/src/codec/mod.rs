@@ -1,8 +1,8 @@
-//! The only module that turns our types into bytes. It writes a version byte, then bincode. It reads at most a bounded
-//! number of bytes, and refuses any that are left over.
+//! Serialization of the state machine's types; no other module encodes them. The format is a version byte followed by
+//! bincode. Decoding reads a bounded number of bytes and rejects trailing data.
 //!
-//! An entry that cannot be decoded would stop every node. So the leader decodes the commands that followers forward
-//! before it proposes them. FORMAT.md has the layout of everything that is stored.
+//! An entry that cannot be decoded would stop every node, so the leader decodes forwarded commands before proposing
+//! them. FORMAT.md describes the layout of all stored data.
 
 mod batch;
 pub(crate) mod tail;

@@ -1,31 +1,31 @@
-//! Fields that were added to a row or a command after its format was released.
+//! Extension fields (the "tail"): fields added to a row or command after its format was released.
 //!
-//! They follow the fixed fields, each as a tag byte and its value, in ascending order of the tags. A field with its
-//! default value is not written. So old bytes stay valid, and old and new builds write the same until a field is used.
-//! An unknown tag is an error, because a node that skipped it would have another state than the others.
+//! They follow the fixed fields in ascending tag order, each as a tag byte and a value. Fields with default values are
+//! omitted, so existing data stays valid, and old and new builds produce the same bytes until a field is used. An
+//! unknown tag is an error, because a node that skipped it would diverge from the others.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::value::{self, DecodeError};
 
-/// A whole row or command. Implement it with [`tail!`].
+/// A row or command that can have extension fields. Implement it with [`tail!`].
 pub(crate) trait Tail {
-    /// Appends the added fields.
+    /// Appends the extension fields to `out`.
     fn write_tail(&self, out: &mut Vec<u8>);
 
-    /// Reads the value of one added field.
+    /// Reads the value of the extension field with the given tag.
     fn read_field(&mut self, tag: u8, input: &mut &[u8]) -> Result<(), DecodeError>;
 
-    /// The format level that the added fields need. 0 if all have their defaults.
+    /// Returns the format level that the extension fields require, or 0 if all have default values.
     fn tail_level(&self) -> u32;
 }
 
-/// Lists the added fields of a type, with their tags and format levels. Each field also needs `#[serde(skip)]`.
+/// Declares the extension fields of a type, with their tags and format levels. Each field also needs `#[serde(skip)]`.
 ///
 /// `tail!(Acquire { 1 => label since LEVEL_LABELS, });`
 ///
-/// The second form uses the tail of a part, if the value matches the pattern.
+/// The second form delegates to a nested value if `self` matches the pattern.
 macro_rules! tail {
     ($type:ty { $($tag:literal => $field:ident since $level:expr,)* }) => {
         impl $crate::codec::tail::Tail for $type {

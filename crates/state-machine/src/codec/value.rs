@@ -1,47 +1,41 @@
-//! One value: a version byte, then bincode.
+//! Encoding of single values: a version byte followed by bincode.
 
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// First byte of everything that this module writes.
+/// Format version, written as the first byte of every encoded value.
 pub const VERSION: u8 = 2;
-/// Greatest encoded size of one value, in bytes.
+/// Maximum encoded size of a value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes that are not what they should be.
+/// An error from decoding a value or a batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Nothing there.
     #[error("empty input")]
     Empty,
-    /// Another version wrote this.
+    /// The input has an unsupported format version.
     #[error("unknown format version {found}: this build supports only version {VERSION}")]
-    Version {
-        /// The first byte.
-        found: u8,
-    },
-    /// Cut short, or damaged.
+    Version { found: u8 },
+    /// The input is truncated or corrupt.
     #[error("malformed: {0}")]
     Malformed(String),
-    /// The tail has a field that a later build added.
+    /// The tail contains a field that was added by a newer build.
     #[error("unknown field {0}, probably written by a newer version")]
     UnknownField(u8),
-    /// Something follows the value.
     #[error("{0} trailing bytes after the value")]
     TrailingBytes(usize),
-    /// Larger than any valid value.
+    /// The input is larger than any valid value.
     #[error("size of {found} bytes exceeds the limit of {max}")]
     TooLarge {
-        /// Size of the input, or of what it announces.
+        /// Actual or declared size of the input, in bytes.
         found: usize,
-        /// The bound.
         max: usize,
     },
 }
 
-/// Most rows and commands fit into so many bytes: room for them is made once.
+/// Large enough for most rows and commands, so that encoding allocates only once.
 const INITIAL_CAPACITY_BYTES: usize = 192;
 
 type Config = bincode::config::Configuration<
@@ -54,19 +48,19 @@ const fn config() -> Config {
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
 }
 
-/// Encodes a value: version byte, then bincode.
+/// Encodes a value as a version byte followed by bincode.
 ///
 /// # Panics
-/// When serialization fails, which for our own types means a bug.
+/// Panics if serialization fails, which is a bug for this crate's types.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     encode_with_capacity(value, INITIAL_CAPACITY_BYTES)
 }
 
-/// The same, for a value that takes about so many bytes.
+/// Like [`encode`], but preallocates `capacity` bytes.
 ///
 /// # Panics
-/// As [`encode`].
+/// See [`encode`].
 #[must_use]
 pub fn encode_with_capacity<T: Serialize>(value: &T, capacity: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(capacity);
@@ -79,7 +73,8 @@ pub(super) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
     bincode::serde::encode_into_writer(value, VecWriter(out), config()).expect("our own types serialize");
 }
 
-/// Bytes that grow. bincode writes to a vector through `std::io::Write`, which checks for an error with each number.
+/// Appends directly to a `Vec`. bincode would otherwise go through `std::io::Write`, which costs an error check for
+/// every integer.
 struct VecWriter<'a>(&'a mut Vec<u8>);
 
 impl Writer for VecWriter<'_> {
@@ -90,14 +85,14 @@ impl Writer for VecWriter<'_> {
     }
 }
 
-/// Decodes what [`encode`] wrote; refuses another version, damage and trailing bytes.
+/// Decodes what [`encode`] wrote. Rejects other format versions, malformed input and trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let mut rest = strip_version(bytes, VALUE_BYTES_MAX + 1)?;
     let value = decode_prefix(&mut rest)?;
     if rest.is_empty() { Ok(value) } else { Err(DecodeError::TrailingBytes(rest.len())) }
 }
 
-/// Checks the version byte and the size, and returns what follows that byte.
+/// Checks the size and the version byte, and returns the remaining bytes.
 pub(super) fn strip_version(bytes: &[u8], max: usize) -> Result<&[u8], DecodeError> {
     match bytes.split_first() {
         _ if bytes.len() > max => Err(DecodeError::TooLarge { found: bytes.len(), max }),
@@ -107,7 +102,7 @@ pub(super) fn strip_version(bytes: &[u8], max: usize) -> Result<&[u8], DecodeErr
     }
 }
 
-/// Decodes one value from the front of `input`.
+/// Decodes one value from the front of `input` and advances `input` past it.
 #[inline]
 pub(super) fn decode_prefix<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, DecodeError> {
     let (value, used) =

@@ -1,17 +1,17 @@
-//! Shares the allocations of texts that many rows contain, such as owners.
+//! Interns strings that many rows contain, such as owner names.
 
 use std::sync::Arc;
 
 use super::table::hash;
 
-/// How many texts are kept for sharing.
+/// Number of cached strings.
 const CAPACITY: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct StringInterner(Vec<Option<Arc<str>>>);
 
 impl StringInterner {
-    /// A text, in the allocation that it has already if it was used lately.
+    /// Returns `text` as an `Arc`, reusing the allocation if the same string was interned recently.
     pub(crate) fn intern(&mut self, text: &str) -> Arc<str> {
         if self.0.is_empty() {
             self.0.resize(CAPACITY, None);

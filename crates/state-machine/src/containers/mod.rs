@@ -1,4 +1,4 @@
-//! Containers that know nothing of locks.
+//! General-purpose containers, independent of the locking logic.
 
 pub(crate) mod interner;
 pub(crate) mod slots;

@@ -1,26 +1,26 @@
-//! Rows that never move. Each lies in a slot, whose number is used again once the row is removed.
+//! A slab that gives each row a stable slot. A slot is reused after its row is removed.
 
-/// The slot of a row, for as long as the row exists.
+/// Identifies a row's slot. Valid until the row is removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SlotId(u32);
 
-/// Slots whose memory is freed together.
+/// Memory is freed one chunk at a time.
 const SLOTS_PER_CHUNK: u32 = 512;
-/// No slot.
+/// Terminates a free list.
 const NO_SLOT: u32 = u32::MAX;
 
 #[derive(Debug)]
 enum Slot<T> {
     Used(T),
-    /// The next free slot of the chunk.
+    /// Holds the index of the next free slot in the chunk.
     Free(u32),
 }
 
 #[derive(Debug)]
 struct SlotChunk<T> {
-    /// Grows to [`SLOTS_PER_CHUNK`].
+    /// At most [`CHUNK`] slots.
     slots: Vec<Slot<T>>,
-    /// The first free slot.
+    /// Head of the free list.
     first_free: u32,
     used: u32,
 }
@@ -31,11 +31,10 @@ impl<T> Default for SlotChunk<T> {
     }
 }
 
-/// See the documentation of this module.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
     chunks: Vec<SlotChunk<T>>,
-    /// Chunks with free slots. The last one is filled first.
+    /// Used as a stack: the last chunk is filled first.
     non_full_chunks: Vec<u32>,
 }
 
@@ -55,7 +54,7 @@ impl<T> Slots<T> {
         }
     }
 
-    /// The row that lies there now, which may be another one than before.
+    /// Returns the row currently in the slot, if any. The slot may have been reused for another row.
     pub(crate) fn try_get(&self, SlotId(slot): SlotId) -> Option<&T> {
         match self.chunks.get((slot / SLOTS_PER_CHUNK) as usize)?.slots.get((slot % SLOTS_PER_CHUNK) as usize)? {
             Slot::Used(row) => Some(row),
@@ -70,7 +69,6 @@ impl<T> Slots<T> {
         }
     }
 
-    /// Puts a row into a free slot.
     pub(crate) fn insert(&mut self, row: T) -> SlotId {
         let chunk_index = match self.non_full_chunks.last() {
             Some(chunk_index) => *chunk_index,
@@ -98,7 +96,6 @@ impl<T> Slots<T> {
         SlotId(chunk_index * SLOTS_PER_CHUNK + slot)
     }
 
-    /// Removes a row.
     pub(crate) fn remove(&mut self, SlotId(slot): SlotId) -> T {
         let chunk_index = slot / SLOTS_PER_CHUNK;
         let chunk = &mut self.chunks[chunk_index as usize];
@@ -121,7 +118,7 @@ impl<T> Slots<T> {
         row
     }
 
-    /// Frees the memory of a chunk without rows. The chunk that is filled next keeps its memory.
+    /// Never called for the chunk that will be filled next, which keeps its memory.
     fn free_chunk_if_empty(&mut self, chunk: u32) {
         let chunk = &mut self.chunks[chunk as usize];
         if chunk.used == 0 {
@@ -129,7 +126,7 @@ impl<T> Slots<T> {
         }
     }
 
-    /// All rows, in an order without meaning.
+    /// Returns all rows in arbitrary order.
     pub(crate) fn into_rows(self) -> impl Iterator<Item = T> {
         self.chunks.into_iter().flat_map(|chunk| chunk.slots).filter_map(|slot| match slot {
             Slot::Used(row) => Some(row),
@@ -137,12 +134,12 @@ impl<T> Slots<T> {
         })
     }
 
-    /// The same without removing them.
+    /// Iterates over all rows in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         (0..self.chunks.len()).filter_map(move |chunk_index| self.iter_chunk(chunk_index)).flatten()
     }
 
-    /// The rows of one chunk. None: there are fewer chunks.
+    /// Iterates over the rows of one chunk. Returns `None` if `chunk_index` is out of range.
     pub(crate) fn iter_chunk(&self, chunk_index: usize) -> Option<impl Iterator<Item = &T>> {
         let slots = &self.chunks.get(chunk_index)?.slots;
         Some(slots.iter().filter_map(|slot| match slot {

@@ -1,15 +1,15 @@
-//! A map that mostly has few members. It is a sorted list, and a tree when there are many.
+//! A map optimized for few entries: a sorted list that becomes a B-tree when it grows large.
 
 use std::collections::BTreeMap;
 
-/// The most members of a list. To move so many is faster than to find one in a tree.
+/// Maximum length of the list. Up to this length, shifting entries is faster than a tree lookup.
 const LIST_LEN_MAX: usize = 256;
-/// From this length on, a list grows by a quarter at a time.
+/// Length at which the list starts to grow by a quarter instead of doubling.
 const SLOW_GROWTH_LEN_MIN: usize = 16;
 
 #[derive(Debug)]
 pub(crate) enum SmallMap<K, V = ()> {
-    /// In the order of the keys.
+    /// Sorted by key.
     List(Vec<(K, V)>),
     Tree(BTreeMap<K, V>),
 }
@@ -21,17 +21,17 @@ impl<K, V> Default for SmallMap<K, V> {
 }
 
 impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
-    /// Adds a new member.
+    /// Inserts an entry. The key must not be present.
     pub(crate) fn insert_new(&mut self, key: K, value: V) {
         match self {
-            // They mostly come in order.
+            // Keys usually arrive in ascending order.
             Self::List(list) if list.len() < LIST_LEN_MAX => {
                 let index = if list.last().is_none_or(|(last, _)| *last < key) {
                     list.len()
                 } else {
                     list.partition_point(|(other, _)| *other < key)
                 };
-                // Doubling would leave a third of the memory unused, and there are two lists for each ended hold.
+                // Doubling would leave a third of the memory unused, and every ended hold has an entry in two lists.
                 if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_LEN_MIN {
                     list.reserve_exact(list.len() / 4);
                 }
@@ -53,13 +53,13 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
         }
     }
 
-    /// Returns whether it was there.
+    /// Returns whether the key was present.
     pub(crate) fn remove(&mut self, key: K) -> bool {
         match self {
             Self::List(list) => {
                 let Some(index) = find_index(list, key) else { return false };
                 list.remove(index);
-                // A list that once had many members can have few for a long time.
+                // Shrink, because a list that was once large can stay small for a long time.
                 if list.len() < list.capacity() / 8 {
                     list.shrink_to(list.capacity() / 4);
                 }
@@ -82,7 +82,6 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
         }
     }
 
-    /// The least key.
     pub(crate) fn first_key(&self) -> Option<K> {
         match self {
             Self::List(list) => list.first().map(|(key, _)| *key),
@@ -90,7 +89,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
         }
     }
 
-    /// The values from one key up to another, which is not included, in order.
+    /// Iterates over the values with keys in `from..to`, in key order.
     pub(crate) fn values_in_range(&self, from: K, to: K) -> impl Iterator<Item = V> {
         let (list, tree) = match self {
             Self::List(list) => {
@@ -118,7 +117,7 @@ mod tests {
         let mut number = 3_u64;
         for step in 0..20_000_u64 {
             number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            // It becomes a tree, and empty again.
+            // Alternate the key range so that the map repeatedly becomes a tree and is emptied again.
             let key = (number >> 33) % if step % 4_000 < 2_000 { 800 } else { 3 };
             if map.remove(&key).is_some() {
                 assert!(small.remove(key));

@@ -1,9 +1,9 @@
-//! A table whose rows are found by the hash of their key, or directly by their slot.
+//! A hash table whose rows can also be accessed directly by slot.
 //!
-//! With ordered maps, lookups take most of the instructions of `apply`. Here a grant knows the slots of its lease, its
-//! request and its lock. Nothing depends on where a row lies, because a walk through a table follows the order of the
-//! keys. So each process can seed its hashes differently, and clients cannot choose keys that collide. Rows never move,
-//! so a table of a million rows grows without a long pause: only eight bytes per row are moved.
+//! With ordered maps, lookups account for most of the instructions in `apply`. With this table, a grant stores the
+//! slots of its lease, request and lock. Ordered iteration sorts by key, so no result depends on where a row is stored.
+//! Each process can therefore use its own hash seed, which prevents clients from choosing colliding keys. Rows never
+//! move, so a table with a million rows grows without a long pause: rehashing moves only eight bytes per row.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -17,31 +17,31 @@ use hashbrown::hash_table::Entry;
 
 use super::slots::{SlotId, Slots};
 
-/// The start of each hash, and the factors that are multiplied into it. If one factor becomes 0, the hash is 0 whatever
-/// the other is. So both parts must be secret, or clients can find thousands of ids with the same hash.
+/// The hasher's initial state and its multipliers. If either operand of a multiplication becomes 0, the hash is 0
+/// regardless of the other. Both parts must therefore be secret, or clients could find thousands of IDs with the same
+/// hash.
 type Seed = (u64, SharedSeed);
 
 static SEED: OnceLock<Seed> = OnceLock::new();
 
-/// The seed of tests and simulations.
+/// The seed used by tests and simulations.
 const DEFAULT_SEED: [u64; 2] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344];
 
 fn expand_seed([first, factors]: [u64; 2]) -> Seed {
     (first, SharedSeed::from_u64(factors))
 }
 
-/// Sets the seed of all hashes in this process, which should be secret. It has no effect once there are tables. Tests
-/// need no secret, so they leave it out. Nothing that a state machine answers or writes depends on it.
+/// Sets the process-wide hash seed, which should be secret. Has no effect once a key has been hashed. Tests do not need
+/// to call this. The seed affects neither the state machine's results nor its stored data.
 pub fn set_hash_seed(seed: [u64; 2]) {
     let _already_set = SEED.set(expand_seed(seed));
 }
 
-/// The key of a row.
 pub(crate) trait Key: Clone + Ord + Hash + fmt::Debug {}
 
 impl<K: Clone + Ord + Hash + fmt::Debug> Key for K {}
 
-/// The hash of a key, with the seed of this process.
+/// Hashes a key with the process-wide seed.
 pub(crate) fn hash(key: &(impl Hash + ?Sized)) -> u32 {
     let (first, factors) = SEED.get_or_init(|| expand_seed(DEFAULT_SEED));
     let mut hasher = FoldHasher::with_seed(*first, factors);
@@ -55,19 +55,18 @@ struct IndexEntry {
     slot: SlotId,
 }
 
-/// The hash for the index, which finds a place by its low bits and tells neighbours apart by its high bits.
+/// Repeats the hash in both halves, because the index selects a bucket by the low bits and filters candidates by the
+/// high bits.
 fn widen_hash(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
 
-/// One row.
 #[derive(Debug)]
 pub(crate) struct Row<K, V> {
     pub(crate) key: K,
     pub(crate) value: V,
 }
 
-/// See the documentation of this module.
 pub(crate) struct Table<K, V> {
     index: HashTable<IndexEntry>,
     rows: Slots<Row<K, V>>,
@@ -99,7 +98,7 @@ impl<K: Key, V> Table<K, V> {
         self.index.find(widen_hash(hash), matches_key).map(|entry| entry.slot)
     }
 
-    /// The same for a key that is likely to lie at `guess`.
+    /// Like `find`, but checks the slot `hint` first.
     pub(crate) fn find_with_hint<Q: Hash + Eq + ?Sized>(&self, hint: SlotId, key: &Q) -> Option<SlotId>
     where
         K: Borrow<Q>,
@@ -132,7 +131,7 @@ impl<K: Key, V> Table<K, V> {
         self.find(key).map(|slot| &mut self.row_mut(slot).value)
     }
 
-    /// The row of this key. If there is none, one is added with the value that `first` returns.
+    /// Returns the slot for `key`, inserting the result of `default` if the key is absent.
     pub(crate) fn find_or_insert_with(&mut self, key: &K, default: impl FnOnce() -> V) -> SlotId {
         let hash = hash(key);
         let Self { index, rows } = self;
@@ -147,7 +146,7 @@ impl<K: Key, V> Table<K, V> {
         }
     }
 
-    /// Adds a row with a new key.
+    /// Inserts a row. The key must not be present.
     pub(crate) fn insert_new(&mut self, key: K, value: V) -> SlotId {
         debug_assert!(!self.contains_key(&key), "{key:?} is new");
         let hash = hash(&key);
@@ -156,7 +155,7 @@ impl<K: Key, V> Table<K, V> {
         slot
     }
 
-    /// Inserts a value, and returns the one that it replaces.
+    /// Inserts a value and returns the previous one, if any.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
             Some(slot) => Some(std::mem::replace(&mut self.row_mut(slot).value, value)),
@@ -167,7 +166,6 @@ impl<K: Key, V> Table<K, V> {
         }
     }
 
-    /// Removes a row.
     pub(crate) fn remove_at(&mut self, slot: SlotId) -> Row<K, V> {
         let row = self.rows.remove(slot);
         let entry = self.index.find_entry(widen_hash(hash(&row.key)), |entry| entry.slot == slot);
@@ -179,31 +177,32 @@ impl<K: Key, V> Table<K, V> {
         self.find(key).map(|slot| self.remove_at(slot).value)
     }
 
-    /// All rows in the order of their keys.
+    /// Returns all rows in key order.
     pub(crate) fn into_sorted(self) -> Vec<(K, V)> {
         let mut rows: Vec<_> = self.rows.into_rows().map(|row| (row.key, row.value)).collect();
         rows.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         rows
     }
 
-    /// The same without removing them.
+    /// Iterates over all rows in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let mut rows: Vec<_> = self.rows.iter().collect();
         rows.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         rows.into_iter().map(|row| (&row.key, &row.value))
     }
 
-    /// All rows in no order, for what does not depend on one.
+    /// Iterates in arbitrary order. The caller's result must not depend on the order.
     pub(crate) fn iter_unordered(&self) -> impl Iterator<Item = (&K, &V)> {
         self.rows.iter().map(|row| (&row.key, &row.value))
     }
 
-    /// Some hundred rows in no order. None: there are fewer parts.
+    /// Iterates over one chunk of a few hundred rows, in arbitrary order. Returns `None` if `chunk_index` is out of
+    /// range.
     pub(crate) fn iter_chunk(&self, chunk_index: usize) -> Option<impl Iterator<Item = (&K, &V)>> {
         self.rows.iter_chunk(chunk_index).map(|rows| rows.map(|row| (&row.key, &row.value)))
     }
 
-    /// All keys in order.
+    /// Iterates over all keys in ascending order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }
@@ -214,14 +213,14 @@ mod tests {
     use super::*;
     use crate::{FencingToken, LeaseId, RequestId};
 
-    /// Clients choose the ids of sessions, and the instance in request ids.
+    /// Clients choose session IDs and the instance part of request IDs.
     #[test]
     fn client_chosen_ids_rarely_collide() {
         const IDS: u128 = 10_000;
         let distinct = |hashes: Vec<u32>| hashes.into_iter().collect::<std::collections::BTreeSet<_>>().len();
         for shift in [0, 1, 16, 32, 48, 64, 96, 112] {
             let leases = distinct((1..=IDS).map(|n| hash(&LeaseId(n << shift))).collect());
-            // Of 10,000 random numbers below 2^32, hardly any two are equal.
+            // Collisions are rare among 10,000 random 32-bit numbers.
             assert!(leases >= 9_990, "{leases} hashes of 10,000 lease ids, multiples of 2^{shift}");
         }
         for shift in [0, 16, 32, 48] {

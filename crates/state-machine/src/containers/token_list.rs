@@ -1,5 +1,5 @@
-//! A list of tokens that mostly has one member. A lock with one holder, or a lease with one lock, needs no allocation
-//! for it.
+//! A list of fencing tokens that stores a single token inline. A lock with one holder, or a lease with one lock, needs
+//! no allocation.
 
 use crate::FencingToken;
 

@@ -1,4 +1,4 @@
-//! Changes who may do what.
+//! Changes to the access control configuration.
 
 use super::state::{ClientIdentity, StateMachine};
 use crate::tables::access::entry_bytes;
@@ -10,24 +10,25 @@ use crate::{
 };
 
 impl StateMachine {
-    /// All callers that are known, the oldest first.
+    /// Returns all registered principals, oldest first.
     pub fn access_entries(&self) -> impl Iterator<Item = &AccessEntry> {
         self.tables.access().iter().map(|(_, entry)| entry)
     }
 
-    /// The principal that has this token.
+    /// Returns the principal that has this access token.
     #[must_use]
     pub fn access_entry(&self, token: &TokenHash) -> Option<&AccessEntry> {
         self.tables.access().get(self.tables.access().find_by_token(token)?)
     }
 
-    /// How many leases and sessions belong to nobody, because an unnamed caller took them.
+    /// Returns the number of leases and sessions that belong to no principal because they were created anonymously.
     #[must_use]
     pub fn anonymous_lease_count(&self) -> usize {
         self.tables.leases().len() - self.tables.owners().leases.len()
     }
 
-    /// How often access has changed. What was checked before the last change has to be checked again.
+    /// Returns a counter that increases with every access change. Authorization checks made at an earlier version must
+    /// be repeated.
     #[must_use]
     pub fn access_version(&self) -> u64 {
         self.tables.access().version()
@@ -65,7 +66,7 @@ impl StateMachine {
                 if !entry.configured {
                     self.tables.remove_principal(principal_id);
                 } else if !entry.tokens.is_empty() {
-                    // The nodes will name the password again when they start.
+                    // Keep the entry, because nodes register the password again at startup.
                     self.tables.update_principal(principal_id, |entry| entry.tokens.clear());
                 }
                 self.cancel_waits_of(principal_id);
@@ -79,8 +80,8 @@ impl StateMachine {
         Ok(Outcome::AccessChanged)
     }
 
-    /// Ends what a caller waits for that has lost its rights, so that it holds nobody back. What is too much for this
-    /// entry keeps its place, and gets nothing: see [`Self::is_waiter_authorized`].
+    /// Cancels the waits of a revoked principal so that they do not block other requests. Waits beyond this entry's
+    /// budget stay queued but are never granted; see [`Self::is_waiter_authorized`].
     fn cancel_waits_of(&mut self, principal_id: PrincipalId) {
         let waiters = self.tables.owners().waiters_of(principal_id, self.side_effects_left);
         self.consume_side_effect_budget(waiters.len());
@@ -121,7 +122,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Several doors and nodes may have one password, each for other namespaces.
+    /// Registers a config-file password. Several APIs and nodes may share a password, each for different namespaces.
     fn register_password(&mut self, name: &str, token: TokenHash, namespaces: &[String]) -> Result<(), Rejection> {
         let access = self.tables.access();
         let Some(principal_id) = access.find_by_name(name).or_else(|| access.find_by_token(&token)) else {
@@ -152,7 +153,7 @@ impl StateMachine {
         found.ok_or_else(|| invalid("name", format!("unknown principal {name:?}: see `leasehold access ls`")))
     }
 
-    /// A caller that is not revoked, and its tokens.
+    /// Returns the id and token hashes of a principal. Fails if it is unknown or revoked.
     fn active_principal(&self, name: &str) -> Result<(PrincipalId, &[TokenHash]), Rejection> {
         let principal_id = self.principal_id(name)?;
         match self.tables.access().expect_entry(principal_id).tokens.as_slice() {

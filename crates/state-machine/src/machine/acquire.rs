@@ -1,4 +1,4 @@
-//! An acquire is granted at once, queued or refused. A request id has one effect, however often it is sent.
+//! Grants, queues or rejects acquires. A request id takes effect once, however often it is sent.
 
 use super::claim::requested_locks;
 use super::state::StateMachine;
@@ -34,8 +34,8 @@ impl StateMachine {
         }
     }
 
-    /// Answers a known request id with its effect as it is now. None: it has no lasting effect, and this later attempt
-    /// is tried like a new request.
+    /// Returns the current state of a request id that was seen before. Returns `None` if the request has no lasting
+    /// effect and this later attempt should be evaluated as a new request.
     fn acquire_resent(&mut self, acquire: &Acquire, existing: &Request) -> Result<Option<Outcome>, Rejection> {
         let id = acquire.request;
         let is_later_attempt = acquire.attempt > existing.attempt;
@@ -82,7 +82,8 @@ impl StateMachine {
         Ok(Some(outcome))
     }
 
-    /// The request waits. A later attempt re-arms its deadline and keeps its place. A later try gives up the place.
+    /// Handles a resend of a queued request. A later attempt re-arms the deadline and keeps the queue position; if it
+    /// is a try-lock, the request leaves the queue instead.
     fn rearm_wait(&mut self, acquire: &Acquire, existing: &Request, waiter: WaiterId) -> Result<Outcome, Rejection> {
         if acquire.attempt > existing.attempt {
             validate::wait(acquire.wait, &self.tables.limits(&acquire.namespace))?;
@@ -90,10 +91,10 @@ impl StateMachine {
                 return Ok(self.leave_queue(acquire, existing.body_hash, waiter));
             };
             self.tables.set_waiter_deadline(waiter, self.now().plus_ms(wait_ms));
-            // The event ends the calls of earlier attempts, so only this call still waits.
+            // The event ends the calls of earlier attempts, so this is the only call still waiting.
             let state = existing.state.clone().resent(false);
             self.record_request(acquire, Request { attempt: acquire.attempt, state, ..existing.clone() });
-            // No call waits for the event of a hold, and its client sends again every few seconds.
+            // Skip the event for a hold: no call waits for it, and the client resends every few seconds.
             if !matches!(acquire.lease, LeaseRequest::Hold { .. }) {
                 self.emit_queued(acquire, waiter);
             }
@@ -104,8 +105,8 @@ impl StateMachine {
         Ok(Outcome::Queued(self.queue_outcome(waiter)))
     }
 
-    /// Tries a request that has had no effect so far. Everything is checked before anything changes. A refusal that
-    /// could turn out differently later is remembered.
+    /// Evaluates a request that has had no effect so far. All checks run before any change is made. A rejection is
+    /// recorded if a later evaluation could have a different result.
     pub(super) fn acquire_new(&mut self, acquire: &Acquire, body_hash: BodyHash) -> Result<Outcome, Rejection> {
         validate::new_acquire(acquire, &self.tables.limits(&acquire.namespace))?;
         let requested = requested_locks(acquire);
@@ -116,9 +117,9 @@ impl StateMachine {
         };
         if let Some(session) = session {
             self.expire_lease_if_due(session);
-            // `expire_due_on_locks` does nothing if nothing can be due. A node that started later can know this when others do
-            // not yet, because its deadline index is new. So the locks that were just freed are handed over here, on
-            // all nodes alike.
+            // `expire_due_on_locks` returns early if nothing can be due. That check can differ between nodes, because a
+            // recently started node has a freshly built deadline index. Grant the locks that were just freed here, so
+            // that all nodes behave identically.
             self.grant_freed_locks();
         }
         self.expire_due_on_locks(&requested);
@@ -150,8 +151,8 @@ impl StateMachine {
         if is_grantable {
             let granted = self.grant(claim, acquire.attempt, Some(body_hash), None);
             self.record_lease_owner(acquire.lease, granted.lease, self.acquiring_principal());
-            // After the grant, so that the client always has a known request. Otherwise its entry in the table of
-            // requests would be removed and made again each time.
+            // Do this after the grant so that the client always has at least one recorded request. Otherwise its entry
+            // in the request table would be removed and recreated every time.
             self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
             return Ok(Outcome::Granted(granted));
         }
@@ -169,7 +170,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// The refusal for the first limit that leaves no room for the request, whether it would hold or wait.
+    /// Returns a rejection for the first capacity limit that the request would exceed, whether it is granted or queued.
     fn check_capacity_limits(&self, acquire: &Acquire, session: Option<LeaseId>, locks: usize) -> Option<Rejection> {
         let limits = self.tables.limits(&acquire.namespace);
         match session {

@@ -1,8 +1,8 @@
 //! Applies log entries.
 //!
-//! [`StateMachine::apply`] moves log time, ends what is due, hands freed locks over, then runs the commands. What frees
-//! a lock adds it to `freed`, and [`StateMachine::hand_over`] empties that list at fixed points. So nothing is granted
-//! in the middle of an expiry.
+//! [`StateMachine::apply`] advances log time, expires due items, grants freed locks to waiters, and then runs the
+//! commands. Code that frees a lock only adds it to `freed_locks`, which [`StateMachine::grant_freed_locks`] drains at
+//! fixed points. Nothing is therefore granted in the middle of an expiry.
 
 use super::state::StateMachine;
 use crate::{
@@ -10,18 +10,18 @@ use crate::{
     Operation, Outcome, Rejection,
 };
 
-/// The results of one entry.
+/// The results of applying one entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// One for each command, in order.
+    /// One outcome per command, in command order.
     pub outcomes: Vec<Outcome>,
-    /// In the order in which they happened.
+    /// The events, in the order in which they occurred.
     pub events: Vec<Event>,
 }
 
 impl Effects {
-    /// How many waits were granted or ended without a grant. Calls of earlier entries may be waiting for these.
-    /// Too low if a command of this entry was answered with an older grant.
+    /// Returns the number of waits that ended, with or without a grant. Calls from earlier entries may be blocked on
+    /// them. Undercounts if a command in this entry returned an existing grant.
     #[must_use]
     pub fn ended_wait_count(&self) -> usize {
         let granted = self.events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count();
@@ -32,10 +32,11 @@ impl Effects {
 }
 
 impl StateMachine {
-    /// Applies an ordinary entry.
+    /// Applies a normal entry.
     ///
     /// # Panics
-    /// When the entry does not follow the last applied one, or an invariant of the tables is broken.
+    ///
+    /// Panics if the entry does not follow the last applied entry, or if a state invariant is violated.
     pub fn apply(&mut self, entry: EntryId, batch: &Batch) -> Effects {
         self.applying = true;
         self.set_applied(entry);
@@ -51,7 +52,7 @@ impl StateMachine {
         // Most commands cause one or two events.
         self.events.reserve(2 * batch.commands.len());
         let outcomes = batch.commands.iter().map(|command| self.apply_command(command)).collect();
-        // Afterwards `earliest_deadline` tells the leader whether more is due.
+        // Refresh the deadline index so that `earliest_deadline` shows the leader whether more items are due.
         self.tables.first_due(self.now());
         self.tables.hash_dirty_rows_if_needed();
         self.applying = false;
@@ -59,12 +60,12 @@ impl StateMachine {
         Effects { outcomes, events: std::mem::take(&mut self.events) }
     }
 
-    /// Applies an entry without log time and commands, such as the first one of a new leader.
+    /// Applies an entry that has no timestamp or commands, such as a new leader's first entry.
     pub fn apply_blank(&mut self, entry: EntryId) {
         self.set_applied(entry);
     }
 
-    /// Applies an entry that changes the membership. Only the consensus crate reads `encoded`.
+    /// Applies a membership change. `encoded` is opaque here; only the consensus crate decodes it.
     pub fn apply_membership(&mut self, entry: EntryId, encoded: Vec<u8>) {
         self.set_applied(entry);
         self.tables.header_mut().membership = Some((entry, encoded));
@@ -105,7 +106,7 @@ impl StateMachine {
         outcome.unwrap_or_else(Outcome::Refused)
     }
 
-    /// Checks what holds for every command.
+    /// Runs the checks common to all commands.
     fn check_command(&mut self, command: &Command) -> Result<(), Rejection> {
         let is_bootstrap = matches!(command.operation, Operation::Found(_) | Operation::Refound(_));
         let is_bootstrapped = self.tables.header().cluster.is_some();
@@ -119,15 +120,15 @@ impl StateMachine {
             return Err(Rejection::TooLate { not_after, now });
         }
         let (needed, level) = (command.operation.level(), self.level());
-        // Before the founding no level is in force.
+        // There is no format level before the bootstrap.
         if needed > level && is_bootstrapped {
             return Err(Rejection::Level { needed, level });
         }
         self.authorize(command)
     }
 
-    /// Raises the counters if an entry begins with that. This comes before all else that the entry does: even an expiry
-    /// can hand a lock to a waiter, under a new token.
+    /// Raises the counters if that is the entry's first command. This must precede everything else in the entry,
+    /// because even an expiry can grant a lock to a waiter and issue a new token.
     fn apply_leading_raise_counters(&mut self, commands: &[Command]) {
         if let Some(first) = commands.first()
             && let Operation::RaiseCounters(raise) = &first.operation

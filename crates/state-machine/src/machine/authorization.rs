@@ -1,8 +1,8 @@
-//! Who may do what (RULES.md, M88 to M94).
+//! Authorization of commands (RULES.md, M88 to M94).
 //!
-//! A command is checked against the table as it is when the command is applied. So a caller has no effect after the
-//! entry that revokes it, through whichever node it calls. While nobody has a token and nobody needs one, all this is
-//! one test for each command.
+//! A command is checked against the access table as of the time it is applied. A principal's commands therefore have no
+//! effect after the entry that revokes it, regardless of which node received them. While access tokens are neither used
+//! nor required, authorization costs a single branch per command.
 
 use super::state::{ClientIdentity, StateMachine};
 use crate::tables::keys::WaiterId;
@@ -14,18 +14,18 @@ use crate::{
     Rejection, Release, RequestId, Role,
 };
 
-/// What a command does with something that is held or awaited.
+/// An action on an existing lease, grant or wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OwnerAction {
-    /// To renew it, or to give it back. Who held something before tokens were needed may go on with that.
+    /// Also allowed for anonymous clients on what they acquired before access tokens became required.
     RenewOrRelease,
-    /// All else that only a holder may do.
+    /// Any other action that is restricted to the holder.
     Modify,
 }
 
 impl StateMachine {
-    /// Whether a caller has a role in a namespace now. `*` stands for the whole cluster. While access is not required,
-    /// an unnamed caller may do everything but change access.
+    /// Checks that a client currently has a role in a namespace, where `*` means the whole cluster. Unless access
+    /// tokens are required, an anonymous client may do everything except manage access.
     pub fn check_access(
         &self,
         principal: Option<&Principal>,
@@ -35,8 +35,8 @@ impl StateMachine {
         self.check_role(self.identify(principal)?, needed, namespace)
     }
 
-    /// Whether a caller may see the id of a lease or session, and so use it. While access is not required, everybody
-    /// may, and after that its owner and admins. The id of one that has ended is of no use to anybody.
+    /// Returns whether a client may see, and thus use, the id of a lease or session. Once access tokens are required,
+    /// only the owner and admins may. The id of an ended lease is useless, so it is always visible.
     #[must_use]
     pub fn may_see_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
         let Some(found) = self.tables.leases().get(&lease).filter(|_| self.is_token_required()) else { return true };
@@ -51,8 +51,8 @@ impl StateMachine {
         }
     }
 
-    /// Whether a principal may read the namespace in which this actor of a hold waits for this lock. False if there is
-    /// no such wait.
+    /// Returns whether a principal may read the namespace in which the hold actor `actor` is waiting for the lock
+    /// `name`. Returns false if there is no such wait.
     #[must_use]
     pub fn may_see_wait(&self, principal: Option<&Principal>, actor: &str, name: &str) -> bool {
         let waits =
@@ -64,7 +64,8 @@ impl StateMachine {
             && claims.all(|claim| self.check_access(principal, Role::Read, &claim.namespace).is_ok())
     }
 
-    /// Whether a lease was acquired anonymously, so that it can be renewed and released without a token (M92).
+    /// Returns whether a lease was acquired anonymously and can therefore be renewed and released without an access
+    /// token (M92).
     #[must_use]
     pub fn is_anonymous_lease(&self, lease: LeaseId) -> bool {
         self.tables.owners().lease_owner(lease).is_none()
@@ -82,10 +83,10 @@ impl StateMachine {
         }
     }
 
-    /// Finds out who sent a command, and refuses what that caller may not do.
+    /// Identifies the sender of a command and rejects the command if the sender lacks permission.
     pub(super) fn authorize(&mut self, command: &Command) -> Result<(), Rejection> {
         self.identity = ClientIdentity::Anonymous;
-        // The usual case.
+        // Fast path.
         if command.principal.is_none() && !self.tables.access().is_token_required() {
             return Ok(());
         }
@@ -127,11 +128,11 @@ impl StateMachine {
             Operation::ForceRelease(force) => self.check_role(identity, Role::Admin, &force.namespace),
             Operation::SetLimits(set) => self.check_may_change_limits(identity, set.namespace.as_deref()),
             Operation::ChangeLimits(change) => self.check_may_change_limits(identity, change.namespace.as_deref()),
-            // Each lease is checked for itself, because a node puts the renewals of many calls into one command.
+            // Each lease is authorized separately, because a node batches the renewals of many calls into one command.
             Operation::Renew(_) | Operation::RenewSeen(_) => Ok(()),
-            // It asks for the secret by itself.
+            // `change_access` checks for the cluster secret itself.
             Operation::ChangeAccess(_) => Ok(()),
-            // Nodes send these on their own.
+            // These commands are issued by nodes, not by clients.
             Operation::Found(_)
             | Operation::Refound(_)
             | Operation::Open
@@ -160,7 +161,7 @@ impl StateMachine {
         Err(DenialReason::Role { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
     }
 
-    /// Whether a caller may do this with what has this owner.
+    /// Checks that the client may perform `action` on a resource that belongs to `owner`.
     fn check_owner(
         &self,
         identity: ClientIdentity,
@@ -178,7 +179,8 @@ impl StateMachine {
         }
     }
 
-    /// One that does not exist is no secret.
+    /// Checks that the client may perform `action` on a lease. Succeeds if the lease does not exist, as there is
+    /// nothing to protect.
     pub(super) fn check_lease_owner(
         &self,
         identity: ClientIdentity,
@@ -199,7 +201,7 @@ impl StateMachine {
         self.check_lease_owner(identity, self.tables.lease_of(grant).key, action)
     }
 
-    /// Whether the caller of the command that runs may renew a lease.
+    /// Returns whether the sender of the current command may renew `lease`.
     pub(super) fn may_renew(&self, lease: LeaseId) -> bool {
         self.identity == ClientIdentity::Anonymous
             || self.check_lease_owner(self.identity, lease, OwnerAction::RenewOrRelease).is_ok()
@@ -209,12 +211,12 @@ impl StateMachine {
         if identity != ClientIdentity::Unauthenticated {
             self.check_role(identity, Role::Use, &release.namespace)?;
         }
-        // A command that names more is refused.
+        // A command with more locks fails validation anyway.
         let mut locks = release.locks.iter().take(RELEASES_MAX);
         locks.try_for_each(|held| self.check_grant_owner(identity, held.token, OwnerAction::RenewOrRelease))
     }
 
-    /// Without a principal, it is a node that gives up what a broken call asked for.
+    /// Authorizes a cancel. A cancel without a principal comes from a node that is cleaning up after an aborted call.
     fn check_cancel(&self, identity: ClientIdentity, request: RequestId) -> Result<(), DenialReason> {
         let ClientIdentity::Principal(principal_id) = identity else { return Ok(()) };
         if let Some(lease) = self.granted_lease_of(request) {
@@ -231,11 +233,11 @@ impl StateMachine {
                 OwnerAction::RenewOrRelease,
             );
         }
-        // It is remembered for its id, which takes room.
+        // The cancel is recorded under its request id, which consumes capacity.
         self.check_use_in_any_namespace(principal_id)
     }
 
-    /// Whether a principal may acquire locks in at least one namespace.
+    /// Checks that a principal may acquire locks in at least one namespace.
     pub(super) fn check_use_in_any_namespace(&self, principal_id: PrincipalId) -> Result<(), DenialReason> {
         let entry = self.tables.access().expect_entry(principal_id);
         self.check_role(
@@ -245,18 +247,20 @@ impl StateMachine {
         )
     }
 
-    /// Whom that belongs to what the command takes. None: nobody.
+    /// Returns the principal that will own whatever the current command acquires, or `None` if it will have no owner.
     pub(super) fn acquiring_principal(&self) -> Option<PrincipalId> {
         match self.identity {
             ClientIdentity::Anonymous | ClientIdentity::Unauthenticated => None,
-            // Otherwise each lock would cost one more row in a cluster that gives its secret to all clients.
+            // Record the owner only if access control is in use. Otherwise every lock would cost an extra row in a
+            // cluster that shares its secret with all clients.
             ClientIdentity::Secret => self.tables.access().is_enabled().then_some(SECRET_PRINCIPAL_ID),
             ClientIdentity::Principal(principal_id) => Some(principal_id),
         }
     }
 
-    /// What a request body is hashed with, so that a request id cannot be used by another caller. Who has the secret
-    /// counts like an unnamed caller: the first entry must not part it from the requests that it waits with.
+    /// Returns the salt for request body hashes, which prevents one principal from using another's request id. A client
+    /// with the cluster secret is treated as anonymous, so that its pending requests still match after the first
+    /// principal is registered.
     pub(super) fn body_hash_salt(&self) -> Option<PrincipalId> {
         match self.identity {
             ClientIdentity::Principal(principal_id) => Some(principal_id),
@@ -264,7 +268,7 @@ impl StateMachine {
         }
     }
 
-    /// Whether a waiter may still have what it waits for.
+    /// Returns whether a waiter is still permitted to acquire its locks.
     pub(super) fn is_waiter_authorized(&self, waiter: WaiterId) -> bool {
         match self.tables.owners().waiter_owner(waiter) {
             None => !self.is_token_required(),
@@ -273,7 +277,6 @@ impl StateMachine {
         }
     }
 
-    /// Whether nobody may do anything without a token.
     #[must_use]
     pub fn is_token_required(&self) -> bool {
         self.tables.access().is_token_required()

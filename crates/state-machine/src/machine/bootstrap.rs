@@ -1,21 +1,21 @@
-//! Founds a cluster, possibly in the place of a lost one.
+//! Bootstraps a cluster, possibly as the replacement for a lost one.
 //!
-//! Holders of the lost cluster may still believe in their locks, and nobody can tell them. So the new one grants
-//! nothing for a quiet time. The leader ends it by a command, because only the leader knows whether all nodes have
-//! joined.
+//! Clients of the lost cluster may still be using their locks and cannot be notified, so the new cluster grants nothing
+//! during a grace period. The leader ends the grace period with a command, because only the leader can determine
+//! whether all nodes have joined.
 
 use super::state::StateMachine;
 use crate::tables::limit_overrides::LimitOverrides;
 use crate::{BootstrapCluster, LEVEL_MIN, LEVEL_RESTORE, LogTime, Outcome, Rejection, ReplacedCluster, RestoreCluster};
 
 impl StateMachine {
-    /// Founds the cluster. Only the first command counts, and later ones get the same answer.
+    /// Bootstraps the cluster. Only the first command takes effect; later ones return the same outcome.
     pub(super) fn bootstrap(&mut self, command: &BootstrapCluster) -> Outcome {
         let header = self.tables.header_mut();
         if header.cluster.is_none() {
             header.cluster = Some(command.cluster);
             header.level = command.level.max(LEVEL_MIN);
-            // Token 0 is never given out.
+            // Token 0 is never issued.
             header.next_token = command.counter_start.max(1);
             header.next_lease = command.counter_start.max(1);
             header.limits = command.limits.clone();
@@ -23,7 +23,7 @@ impl StateMachine {
         Outcome::Founded
     }
 
-    /// Founds the cluster with what was saved of a lost one. Only the first founding counts.
+    /// Bootstraps the cluster from the backup of a lost one. Has no effect if the cluster is already bootstrapped.
     pub(super) fn restore_cluster(&mut self, command: &RestoreCluster) -> Outcome {
         if self.cluster().is_none() {
             self.bootstrap(&command.found);
@@ -38,7 +38,7 @@ impl StateMachine {
         Outcome::Founded
     }
 
-    /// Ends the quiet time, if it is over. A repeated command is answered alike.
+    /// Opens the cluster if the grace period has elapsed. Idempotent.
     pub(super) fn end_grace_period(&mut self) -> Result<Outcome, Rejection> {
         match self.grace_period_left_ms() {
             None => {}
@@ -48,7 +48,7 @@ impl StateMachine {
         Ok(Outcome::Done)
     }
 
-    /// Brings the end of the quiet time forward. It cannot be put off, because the cluster may open at any moment.
+    /// Moves the end of the grace period earlier. It cannot be extended, because the cluster may open at any moment.
     pub(super) fn shorten_grace_period(&mut self, until: LogTime) -> Outcome {
         if self.grace_period_end().is_some_and(|end| until < end) {
             self.tables.set_grace_period_end(Some(until));
@@ -60,20 +60,20 @@ impl StateMachine {
         self.tables.origin().as_ref()?.grace_period_end
     }
 
-    /// What is left of the quiet time, in ms of log time. 0: it is over, and the cluster has not opened yet. None: the
-    /// cluster is open.
+    /// Returns the remaining grace period in ms of log time: 0 if it has elapsed but the cluster has not opened yet,
+    /// and `None` if the cluster is open.
     #[must_use]
     pub fn grace_period_left_ms(&self) -> Option<u64> {
         let (now, until) = (self.now(), self.grace_period_end()?);
         Some(if now > until { 0 } else { now.ms_until(until).saturating_add(1) })
     }
 
-    /// Refuses what would give somebody a right during the quiet time.
+    /// Fails during the grace period, when no lock or session may be granted.
     pub(super) fn check_not_in_grace_period(&self) -> Result<(), Rejection> {
         self.grace_period_left_ms().map_or(Ok(()), |left_ms| Err(Rejection::Quiet { left_ms }))
     }
 
-    /// The clusters whose place this one took.
+    /// Returns the lost clusters that this cluster replaced.
     #[must_use]
     pub fn replaced_clusters(&self) -> &[ReplacedCluster] {
         self.tables.origin().as_ref().map_or(&[], |record| &record.replaced_clusters)

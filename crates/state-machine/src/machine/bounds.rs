@@ -1,4 +1,4 @@
-//! What one entry may cost, and what the tables may hold.
+//! Bounds on the work per entry and on table sizes.
 
 use crate::{
     ACCESS_ENTRIES_MAX, Command, END_RECORDS_MAX, EXPIRIES_PER_COMMAND, EXPIRIES_PER_ENTRY_MAX,
@@ -7,12 +7,12 @@ use crate::{
     Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX,
 };
 
-/// Capacities of the tables. They are constants of the build, and only tests use other values.
+/// Table capacities and work bounds. These are fixed at build time; only tests override them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// See [`EXPIRIES_PER_ENTRY_MAX`].
     pub expiries_per_entry_max: usize,
-    /// See [`EXPIRIES_WITH_COMMANDS_MAX`]. Without effect above `expiries_per_entry_max`.
+    /// See [`EXPIRIES_WITH_COMMANDS_MAX`]. Capped at `expiries_per_entry_max`.
     pub expiries_with_commands_max: usize,
     /// See [`EXPIRIES_PER_COMMAND`].
     pub expiries_per_command: usize,
@@ -59,7 +59,7 @@ impl Default for Bounds {
 }
 
 impl Bounds {
-    /// How many due items an entry with these commands ends.
+    /// Returns the maximum number of due items that an entry with these commands expires.
     pub(super) fn expiries_max(&self, commands: &[Command], level: u32) -> usize {
         let upper = if level < LEVEL_REDUCED_ENTRY_WORK {
             LEGACY_EXPIRIES_WITH_MANY_COMMANDS_MAX

@@ -1,7 +1,7 @@
-//! Cancels of acquires.
+//! Cancellation of acquires.
 //!
-//! A convert that was granted is kept. To undo an upgrade would take away a lock that was held before it. To give the
-//! old token back would let tokens go back. So the cancel is answered with the token that counts now.
+//! A granted conversion is never undone. Undoing an upgrade would take away a lock that was held before the request,
+//! and restoring the old token would make tokens go backward. The cancel returns the current token instead.
 
 use super::state::StateMachine;
 use crate::tables::change_tracker::BodyHash;
@@ -10,10 +10,10 @@ use crate::validate::{self, invalid};
 use crate::{AbandonAcquire, CancelAcquire, CancelOutcome, FencingToken, LossReason, Outcome, Rejection, RequestId};
 
 impl StateMachine {
-    /// Ends the wait or the grant of an attempt. The cancel is recorded, so that a delayed copy of this attempt or an
-    /// earlier one has no effect. If a later attempt was applied before, the cancel does nothing. If one comes after
-    /// it, that is tried like a new request. So a client that went on through another node gets its lock in either
-    /// order.
+    /// Ends the wait or the grant of an attempt. The cancel is recorded so that a delayed copy of this or an earlier
+    /// attempt has no effect. If a later attempt was already applied, the cancel does nothing; if one arrives
+    /// afterward, it is evaluated as a new request. A client that retried through another node therefore gets its lock
+    /// in either order.
     pub(super) fn cancel(&mut self, cancel: &CancelAcquire) -> Result<Outcome, Rejection> {
         let id = cancel.request;
         validate::request_id(id)?;
@@ -39,7 +39,7 @@ impl StateMachine {
                 self.end_waiter(waiter, LossReason::Cancelled, false);
                 CancelOutcome::LeftQueue
             }
-            // The lock was held before this request, or its lease was renewed since.
+            // Keep the grant if the lock was held before this request or the lease has been renewed since.
             RequestState::Granted { converted, .. } if converted || (cancel.unless_renewed && self.is_renewed(id)) => {
                 let kept =
                     self.live_grants(id).next().map(|(token, grant)| CancelOutcome::Kept { token, mode: grant.mode });
@@ -60,14 +60,15 @@ impl StateMachine {
         Ok(Outcome::Cancelled(cancelled))
     }
 
-    /// What a node does when the call of one attempt breaks off. Another call of the request may have told the client
-    /// of the grant, or may still wait for it. Then nothing is done, and a grant that is not used ends by its time.
+    /// Cleans up after the aborted call of one attempt. Does nothing if the request was also sent in another call,
+    /// which may have returned the grant to the client or may still be waiting for it. An unused grant then simply
+    /// expires.
     pub(super) fn abandon(&mut self, abandon: AbandonAcquire) -> Result<Outcome, Rejection> {
         let AbandonAcquire { request, attempt } = abandon;
         self.expire_request_if_due(request);
         self.grant_freed_locks();
         match self.tables.requests().get(&request) {
-            // The acquire was applied before this, and is over.
+            // The acquire was applied before this command and has already ended.
             None => Ok(Outcome::Cancelled(CancelOutcome::NotFound)),
             Some(existing) if existing.attempt != attempt || existing.was_resent() => {
                 Ok(Outcome::Cancelled(CancelOutcome::Superseded))
@@ -76,13 +77,13 @@ impl StateMachine {
         }
     }
 
-    /// Whether the grant of a request has a lease of its own that was renewed.
+    /// Returns whether the request's grant has its own lease and that lease has been renewed.
     fn is_renewed(&self, id: RequestId) -> bool {
         let lease = self.live_grants(id).next().map(|(_, grant)| self.tables.lease_of(grant));
         lease.is_some_and(|lease| lease.value.session.is_none() && lease.value.renewal_state.renewal_count() > 0)
     }
 
-    /// Records the cancel for its attempt. If a grant had ended before, the record says how.
+    /// Records a tombstone for the cancelled attempt. If the grant had already ended, the original reason is preserved.
     fn record_cancellation(&mut self, cancel: &CancelAcquire, body_hash: Option<BodyHash>, before: &RequestState) {
         let id = cancel.request;
         if self.covering_low_water_mark(id).is_some() {

@@ -1,4 +1,4 @@
-//! What an acquire asks for, and whether another send asks for the same.
+//! Builds the claim of an acquire, and the body hash that detects whether a resend has the same content.
 
 use super::state::{ClientIdentity, StateMachine};
 use crate::codec::tail::Tail as _;
@@ -50,10 +50,11 @@ impl StateMachine {
         }
     }
 
-    /// Hash of what must be the same in all sends of a request id. The attempt, the waiting time and the mark may differ.
+    /// Hashes the fields that must be identical in all sends of a request id. The attempt, wait time and low-water mark
+    /// may differ.
     ///
-    /// For a hold the ttl may differ, too, and so may the texts for people: nodes take the address of the client for the
-    /// owner, and each may see another one.
+    /// For a hold, the TTL, owner and metadata may differ too: nodes use the client's address as the owner, and each
+    /// node may see a different address.
     pub(super) fn body_hash(&self, acquire: &Acquire) -> BodyHash {
         let Acquire { namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value, .. } = acquire;
         if let LeaseRequest::Hold { .. } = lease {
@@ -72,14 +73,14 @@ impl StateMachine {
         self.hash_encoded_body(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), acquire)
     }
 
-    /// All added fields belong to the body.
+    /// Hashes `body` together with the acquire's tail fields, all of which count as part of the body.
     fn hash_encoded_body(&self, mut body: Vec<u8>, acquire: &Acquire) -> BodyHash {
         acquire.write_tail(&mut body);
         salted_body_hash(body, self.body_hash_salt())
     }
 
-    /// Whether an acquire with this hash is the known request. A hold that began below [`LEVEL_HOLD_ORDER`] was hashed
-    /// with its locks in the order of the request.
+    /// Returns whether an acquire with this body hash matches the recorded request. A hold that began below
+    /// [`LEVEL_HOLD_ORDER`] was hashed with its locks unsorted.
     pub(super) fn body_matches(&self, existing: &Request, acquire: &Acquire, body: BodyHash) -> bool {
         let is_hold = matches!(acquire.lease, LeaseRequest::Hold { .. });
         existing

@@ -1,23 +1,23 @@
-//! Which locks are waited for, and for how long.
+//! Queries for contended locks and wait times.
 //!
-//! There can be hundreds of thousands of waiters, and no index has the oldest first: each wait would pay for it. So a
-//! reader goes through some hundred waiters at a time, and others can use the tables in between. The parts count from
-//! 0, and after the last one comes None.
+//! There can be hundreds of thousands of waiters, and they are not indexed by age because every wait would pay for the
+//! index. Readers instead scan a few hundred waiters at a time, so that others can access the state in between. Chunks
+//! are numbered from 0, and an index past the last chunk yields `None`.
 
 use super::state::StateMachine;
 use crate::ContendedLock;
 
 impl StateMachine {
-    /// The longest that a request of this part has waited, in ms of log time. 0 if the part has none.
+    /// Returns the longest time that a request in this chunk has waited, in ms of log time, or 0 if the chunk is empty.
     #[must_use]
     pub fn longest_wait_in_chunk(&self, chunk_index: usize) -> Option<u64> {
         let waiters = self.tables.waiters().iter_chunk(chunk_index)?;
         Some(waiters.map(|(_, waiter)| waiter.since.ms_until(self.now())).max().unwrap_or_default())
     }
 
-    /// The locks that the requests of this part wait for, if their namespace is `wanted`, their names begin with
-    /// `prefix` and they come after `after`. A lock can be in several parts, and in one part several times.
-    /// Requests with a number above `waiter_max` are skipped at almost no cost.
+    /// Returns the locks that the requests in this chunk are waiting for, limited to those whose namespace passes the
+    /// filter, whose name starts with `prefix` and that sort after `after`. A lock can appear in several chunks, and
+    /// more than once in a chunk. Waiters with an id above `waiter_max` are skipped at almost no cost.
     #[must_use]
     pub fn contended_locks_in_chunk(
         &self,

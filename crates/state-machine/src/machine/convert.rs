@@ -1,4 +1,4 @@
-//! Converts a grant from shared to exclusive or back, without letting go of the lock.
+//! Converts a grant from shared to exclusive or vice versa without releasing the lock.
 
 use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
@@ -9,7 +9,8 @@ use crate::validate::invalid;
 use crate::{Acquire, Deadlock, DeadlockStep, FencingToken, Mode, Outcome, Rejection, Wait};
 
 impl StateMachine {
-    /// A downgrade succeeds at once. An upgrade waits only for the other holders, ahead of the queue.
+    /// Converts a grant. A downgrade succeeds immediately. An upgrade waits only for the other holders, ahead of the
+    /// queue.
     pub(super) fn convert(
         &mut self,
         acquire: &Acquire,
@@ -30,15 +31,15 @@ impl StateMachine {
             }
             _ => return Err(invalid("locks[0].mode", "the lock is already held in this mode")),
         }
-        // With another actor, the grant would change its place in the graph of waiting actors, and no search would see
-        // whether that closes a cycle.
+        // Changing the actor would move the grant within the wait-for graph, and no search would detect a resulting
+        // cycle.
         if acquire.actor.is_some() && acquire.actor.as_deref() != grant.extras.actor() {
             let actor = grant.extras.actor().unwrap_or("none");
             return Err(invalid("actor", format!("must be omitted or match the grant's actor ({actor})")));
         }
         self.expire_due_on_locks(&requested);
         self.check_request_capacity(acquire.request)?;
-        // What has just ended may have let another upgrade of this token in.
+        // Check again: the expiries above may have allowed another upgrade of this token to be granted.
         self.check_held(&key, token)?;
         let lock = self.tables.locks().get(&key).expect("a lock that is held exists");
         if mode == Mode::Shared || lock.admits_upgrade() {
@@ -63,7 +64,8 @@ impl StateMachine {
         }
     }
 
-    /// Two shared holders that both wait to hold alone wait for each other, whether or not they name actors.
+    /// Returns a deadlock if another upgrade of the lock is already waiting. Two shared holders that both upgrade wait
+    /// for each other, whether or not they name actors.
     fn upgrade_deadlock(&self, acquire: &Acquire, requested: &RequestedLock, token: FencingToken) -> Option<Deadlock> {
         let first = self.tables.locks().get(&requested.lock)?.pending_upgrade()?;
         let first = &self.tables.waiters().get(&first)?.claim;

@@ -1,18 +1,19 @@
 //! Deadlock detection.
 //!
-//! The search goes through a graph of actors, which are tasks of sessions. A waiting request waits for each holder of
-//! its locks, and for each waiter ahead, whose mode does not go together with its own. All other obstacles end by
-//! themselves. Permits that leave too little room only together are no such obstacle, because any of them may make
-//! room. Requests and grants without an actor take no part. Neither does a session that is due, because its locks are
-//! free in a moment.
+//! The search traverses a wait-for graph of actors, which are tasks within sessions. A queued request waits for every
+//! holder of its locks, and every waiter ahead of it, whose mode is incompatible with its own. All other obstacles
+//! clear without intervention. Permit holders that block a request only collectively add no edge, because any one of
+//! them may free enough permits. Requests and grants without an actor are ignored, as are sessions that are due, since
+//! their locks are about to be freed.
 //!
-//! Only a new wait can close a cycle, and the cycle goes through its actor. A grant from the queue leaves the graph as
-//! it was. A grant at once blocks no waiter. An upgrade goes ahead of all waiters of its lock, so from then on they all
-//! wait for it. If it is granted at once, its actor waits for nothing, so it is in no cycle.
+//! Only a new wait can close a cycle, and that cycle passes through the wait's actor. A grant from the queue leaves the
+//! graph unchanged, and an immediate grant blocks no waiter. An upgrade goes ahead of all waiters on its lock, so they
+//! all wait for it from then on. If the upgrade is granted immediately, its actor is not waiting and so cannot be in a
+//! cycle.
 //!
-//! This is true for actors that wait for one thing at a time, as tasks do. An actor that asks for an upgrade while
-//! another of its requests waits can come into a cycle unseen, if the upgrade is granted at once. Its next upgrade that
-//! has to wait is told of the cycle, whether or not it makes anything worse.
+//! This reasoning assumes that an actor waits for one thing at a time, as tasks do. If an actor is granted an upgrade
+//! immediately while another of its requests is waiting, it can enter a cycle undetected. The cycle is then reported to
+//! the actor's next upgrade that has to wait, whether or not that upgrade contributes to it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -26,39 +27,40 @@ use crate::{
     FencingToken, LEVEL_REDUCED_ENTRY_WORK, LeaseId, Mode,
 };
 
-/// How many grants of a session are examined to avoid a search.
+/// The maximum number of a session's grants that are examined in order to skip a search.
 const GRANTS_EXAMINED_MAX: usize = 16;
 
-/// An [`Actor`] borrowed from the tables, because a search may visit very many.
+/// A borrowed form of [`Actor`]. Avoids copies, since a search may visit many actors.
 type ActorRef<'a> = (LeaseId, &'a str);
 
-/// The request with which an actor waits, and the lock that it waits for.
+/// An edge in the wait-for graph: the waiting request and the lock that it waits for.
 type WaitEdge<'a> = (&'a Claim, &'a LockKey);
 
-/// How the search reached an actor.
+/// A record of how the search reached an actor.
 struct Visit<'a> {
-    /// The actor that waits for it.
+    /// The actor that waits for the visited actor.
     parent: ActorRef<'a>,
     wait: WaitEdge<'a>,
     depth: usize,
 }
 
-/// A search that begins with a request which is about to wait.
+/// A breadth-first search that starts from a request that is about to be queued.
 struct CycleSearch<'a> {
     tables: &'a Tables,
     root: ActorRef<'a>,
-    /// For an upgrade: its lock, whose waiters it would go ahead of.
+    /// For an upgrade, the lock whose queue it would jump.
     upgraded_lock: Option<&'a LockKey>,
     visited: BTreeMap<ActorRef<'a>, Visit<'a>>,
     frontier: VecDeque<ActorRef<'a>>,
-    /// How many locks, holders and waiters it may examine.
+    /// The maximum number of locks, holders and waiters to examine.
     steps_max: usize,
     steps: usize,
 }
 
 impl Tables {
-    /// The shortest cycle that this claim would close if it waited. Of several, the order of locks, holders and queues
-    /// decides. `steps_left` is how many locks, holders and waiters the searches of this entry may still examine.
+    /// Returns the shortest cycle that `claim` would close if it were queued. Ties are broken by the order of locks,
+    /// holders and queues. `steps_left` is the number of locks, holders and waiters that this entry's searches may
+    /// still examine.
     pub(super) fn find_deadlock(&self, claim: &Claim, steps_left: &mut usize) -> Option<Deadlock> {
         let root = self.actor_ref_of(claim)?;
         if claim.converted_token().is_none() && !self.is_waited_for(root, claim) {
@@ -78,13 +80,15 @@ impl Tables {
         found
     }
 
-    /// Whether any request waits for this actor, because of a lock that it holds or another wait of it. This claim is
-    /// one of them if it wants a lock that the actor holds. If there is none, the actor is in no cycle.
+    /// Returns whether any request may be waiting for this actor, because of a lock that it holds or another of its
+    /// waits. This includes `claim` itself if it requests a lock that the actor holds. If not, the actor cannot be in a
+    /// cycle.
     fn is_waited_for(&self, (session, name): ActorRef<'_>, claim: &Claim) -> bool {
         let Some(usage) = self.actors().get(&(session, name.into())) else { return false };
         let Some(lease) = self.leases().get(&session).filter(|_| usage.waits.is_empty()) else { return true };
         let grants = lease.grants.as_slice();
-        // Below this level a search that finds nothing uses up steps as well. The searches after it depend on that.
+        // Below this level the search must run even if it will find nothing, because the steps that it consumes affect
+        // later searches.
         if self.header().level < LEVEL_REDUCED_ENTRY_WORK || grants.len() > GRANTS_EXAMINED_MAX {
             return true;
         }
@@ -104,7 +108,7 @@ impl<'a> CycleSearch<'a> {
             return Some(Deadlock { cycle: vec![self.describe_step(root, last)], more: 0 });
         }
         if self.upgraded_lock.is_some() {
-            // All waiters of the lock wait for an upgrade from now on, so the other waits of its actor count too.
+            // All waiters on the lock will wait for the upgrade, so the other waits of its actor must be searched too.
             self.frontier.push_back(root);
         }
         while let Some(actor) = self.frontier.pop_front() {
@@ -125,7 +129,8 @@ impl<'a> CycleSearch<'a> {
         None
     }
 
-    /// Examines all that one request waits for. Some: the actor with which the search began is among it.
+    /// Visits everything that one request waits for. Returns the edge that closes the cycle if it leads back to the
+    /// root actor.
     fn expand(
         &mut self,
         parent: ActorRef<'a>,
@@ -135,7 +140,7 @@ impl<'a> CycleSearch<'a> {
     ) -> Option<WaitEdge<'a>> {
         let tables = self.tables;
         for RequestedLock { lock: key, mode } in &claim.locks {
-            // A lock without a holder counts too, because a request may wait for many of them.
+            // A lock without holders also costs a step, because a request may wait for many of them.
             self.steps += 1;
             let Some(lock) = tables.locks().get(key) else { continue };
             let wait = (claim, key);
@@ -145,13 +150,14 @@ impl<'a> CycleSearch<'a> {
             let converted_token = claim.converted_token();
             let holders = lock.holders().iter().filter(|token| Some(**token) != converted_token);
             let holders = holders.map(|token| tables.blocking_holder_actor(*token, *mode));
-            // A request that does not wait yet comes last in the queue, or first if it is an upgrade.
+            // A request that is not yet queued goes at the back of the queue, or at the front if it is an upgrade.
             let ahead: Box<dyn Iterator<Item = (WaiterId, Mode)>> = match waiter {
                 Some(waiter) => Box::new(lock.waiters_ahead_of(waiter)),
                 None if converted_token.is_some() => Box::new(std::iter::empty()),
                 None => Box::new(lock.waiters()),
             };
-            // An earlier wait of the same actor, which it has given up by now. Nothing else tells so of a hold.
+            // Ignore an earlier wait of the same actor, which it must have abandoned by now. For a hold, the new
+            // request is the only sign of that.
             let root = self.root;
             let is_own_earlier_wait =
                 move |candidate: &ActorRef<'a>| waiter.is_none() && *candidate == root && root.0 == HOLD_ACTOR_SCOPE;
@@ -159,7 +165,7 @@ impl<'a> CycleSearch<'a> {
                 tables.blocking_waiter_actor(other, held, *mode).filter(|candidate| !is_own_earlier_wait(candidate))
             });
             for actor in holders.chain(ahead) {
-                // Those that are no obstacle count too, because there can be very many.
+                // Holders and waiters that do not block also cost a step, because there can be many of them.
                 self.steps += 1;
                 if actor == Some(self.root) {
                     return Some(wait);
@@ -178,7 +184,7 @@ impl<'a> CycleSearch<'a> {
         None
     }
 
-    /// The cycle from the root to `end`, whose wait closes it.
+    /// Builds the cycle from the root to `end`, whose edge `last` closes it.
     fn build_cycle(&self, end: ActorRef<'a>, last: WaitEdge<'a>) -> Deadlock {
         let mut cycle = vec![self.describe_step(end, last)];
         let mut actor = end;
@@ -198,7 +204,7 @@ impl<'a> CycleSearch<'a> {
 }
 
 impl Tables {
-    /// The actor of a grant that blocks a request in this mode.
+    /// Returns the actor of a grant if the grant blocks a request in `mode`.
     fn blocking_holder_actor(&self, token: FencingToken, mode: Mode) -> Option<ActorRef<'_>> {
         let grant = self.grants().get(&token)?;
         if grant.mode.is_compatible_with(mode) {
@@ -209,19 +215,19 @@ impl Tables {
         Some((lease.value.actor_scope(lease.key), actor))
     }
 
-    /// A waiter, unless its wait is over and no entry has ended it yet.
+    /// Returns the waiter, unless it is past its deadline and only awaiting expiry.
     fn live_waiter(&self, waiter: WaiterId) -> Option<&Waiter> {
         self.waiters().get(&waiter).filter(|found| !self.is_due(found.deadline))
     }
 
-    /// The actor of a waiter ahead that blocks a request in this mode.
+    /// Returns the actor of a waiter ahead in the queue if that waiter blocks a request in `mode`.
     fn blocking_waiter_actor(&self, waiter: WaiterId, ahead: Mode, mode: Mode) -> Option<ActorRef<'_>> {
         if ahead.is_compatible_with(mode) {
             return None;
         }
         let claim = &self.live_waiter(waiter)?.claim;
         let is_due = |lease| self.leases().get(&lease).is_none_or(|lease| self.is_due(lease.deadline));
-        // One without a lease has only its own deadline.
+        // A waiter without a lease is subject only to its own deadline.
         if self.lease_of_claim(claim).is_some_and(is_due) { None } else { self.actor_ref_of(claim) }
     }
 }

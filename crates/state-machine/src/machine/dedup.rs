@@ -1,16 +1,16 @@
-//! What is remembered of requests, and for how long.
+//! Request deduplication: what is recorded about each request, and for how long.
 //!
-//! There is no table of answers. A repeated request is answered from what its id points at: a waiter, grants, or a
-//! record of how these ended.
+//! There is no response cache. The outcome of a repeated request is derived from what its id refers to: a waiter,
+//! grants, or a record of how they ended.
 //!
-//! A refusal that could turn out differently later is recorded too: held, a limit, a session that is not open, another
-//! limit of permits, a deadlock. Otherwise a delayed earlier attempt could be granted after the caller was told no. (If
-//! these tables themselves are full, a new id cannot be recorded.) Of a deadlock only two steps are recorded, because a
-//! cycle can name 64 requests, and the record lasts long.
+//! Rejections that could turn out differently later are also recorded: a held lock, a capacity limit, a session that is
+//! not open, a conflicting permit limit, or a deadlock. Otherwise a delayed earlier attempt could be granted after the
+//! client had received a rejection. (A new id cannot be recorded if the deduplication tables themselves are full.) Only
+//! two steps of a deadlock are recorded, because a cycle can involve 64 requests and the record is long-lived.
 //!
-//! Ids below the mark of their client instance are refused because of the mark alone. Records and marks are forgotten
-//! [`REQUEST_RETENTION_MS`] of log time after their last use. A copy of the request that a node took before that use is refused
-//! by then, because its `not_after` has passed.
+//! Ids below their client instance's low-water mark are rejected based on the mark alone. Records and marks are removed
+//! [`REQUEST_RETENTION_MS`] of log time after their last use. By then, any copy of the request that a node received
+//! before that use is rejected because its `not_after` has passed.
 
 use super::state::StateMachine;
 use crate::containers::slots::SlotId;
@@ -19,8 +19,8 @@ use crate::tables::rows::{Grant, Request, RequestState};
 use crate::validate::limit_reached;
 use crate::{Acquire, Attempt, FencingToken, LeaseId, LogTime, LossReason, REQUEST_RETENTION_MS, Rejection, RequestId};
 
-/// Up to so many counters are looked up one by one, because a client mostly goes on by one. For more, only the known
-/// requests are visited.
+/// The maximum number of counters that are looked up individually; a client usually advances its low-water mark by one.
+/// Larger ranges are pruned by iterating over the recorded requests.
 const POINT_LOOKUPS_MAX: u64 = 4;
 
 impl StateMachine {
@@ -28,7 +28,7 @@ impl StateMachine {
         self.now().plus_ms(REQUEST_RETENTION_MS)
     }
 
-    /// Refuses a new request id if there is no room to remember it.
+    /// Rejects a new request id if there is no capacity left to record it.
     pub(super) fn check_request_capacity(&self, id: RequestId) -> Result<(), Rejection> {
         let (instances_max, requests_max) = (self.bounds.instances_max, self.bounds.requests_max);
         let full = self.tables.instances().len() >= instances_max || self.tables.requests().len() >= requests_max;
@@ -44,12 +44,13 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Keeps the mark of a client instance for longer, and raises it to `lowest_unanswered`. Records of requests below
-    /// it are no longer needed.
+    /// Extends the retention of a client instance's low-water mark and raises the mark to `lowest_unanswered`. Prunes
+    /// the records of ended requests below it.
     pub(super) fn update_low_water_mark(&mut self, client: u64, lowest_unanswered: u64) {
         let full = self.tables.instances().len() >= self.bounds.instances_max;
         if full && !self.tables.instances().contains_key(&client) {
-            // The id is known, but the mark of its instance was forgotten. Its own record answers it.
+            // The request is still recorded but its instance's mark has expired. The record is enough to deduplicate
+            // it.
             return;
         }
         let before = self.tables.upsert_instance(client, lowest_unanswered, self.retention_deadline());
@@ -58,8 +59,8 @@ impl StateMachine {
         }
     }
 
-    /// Forgets requests that have ended and lie below a raised mark. It examines a bounded number of them for one
-    /// command. The others are forgotten at their deadlines.
+    /// Removes ended requests below a newly raised low-water mark. Examines a bounded number per command; the rest are
+    /// removed at their deadlines.
     fn prune_requests(&mut self, client: u64, from: u64, to: u64) {
         if to - from <= POINT_LOOKUPS_MAX {
             for counter in from..to {
@@ -80,13 +81,14 @@ impl StateMachine {
         self.tables.requests().row(slot).value.retention_deadline().is_some()
     }
 
-    /// The mark of its instance, if it says that this id was answered.
+    /// Returns the client instance's low-water mark if `id` is below it, meaning that the client already has a
+    /// response.
     pub(super) fn covering_low_water_mark(&self, id: RequestId) -> Option<u64> {
         let instance = self.tables.instances().value_at(self.tables.find_instance(id.client)?);
         (id.counter < instance.low_water_mark && self.now() <= instance.until).then_some(instance.low_water_mark)
     }
 
-    /// Records that a wait or a grant has ended. If the mark covers the id, the request is forgotten.
+    /// Records that a wait or grant has ended. If the id is below the low-water mark, removes the record instead.
     pub(super) fn end_request(&mut self, slot: SlotId, reason: LossReason, token: Option<FencingToken>) {
         let row = self.tables.requests().row(slot);
         let (id, &Request { attempt, body_hash, .. }) = (row.key, &row.value);
@@ -98,7 +100,7 @@ impl StateMachine {
         }
     }
 
-    /// Records the end of a request that neither waits nor holds.
+    /// Records the end of a request that is neither queued nor holding locks.
     pub(super) fn insert_tombstone(
         &mut self,
         id: RequestId,
@@ -111,7 +113,7 @@ impl StateMachine {
         self.tables.upsert_request(id, Request::new(attempt, body_hash, state));
     }
 
-    /// The grants that a request still has, in the order of the acquire.
+    /// Returns the grants that a request still holds, in the order of the acquire's locks.
     pub(super) fn live_grants(&self, id: RequestId) -> impl Iterator<Item = (FencingToken, &Grant)> + '_ {
         let slot = self.tables.requests().find(&id);
         let (first_token, lock_count) = match slot.map(|slot| &self.tables.requests().row(slot).value.state) {
@@ -124,12 +126,12 @@ impl StateMachine {
             .filter(move |(_, grant)| Some(grant.slots.request) == slot)
     }
 
-    /// The lease that the grants of a request hang on.
+    /// Returns the lease to which a request's grants are attached.
     pub(super) fn granted_lease_of(&self, id: RequestId) -> Option<LeaseId> {
         self.live_grants(id).next().map(|(_, grant)| self.tables.lease_of(grant).key)
     }
 
-    /// Stores what is known of the request now, and refreshes the mark of its client instance.
+    /// Stores the request's current state and updates the low-water mark of its client instance.
     pub(super) fn record_request(&mut self, acquire: &Acquire, request: Request) {
         self.tables.upsert_request(acquire.request, request);
         self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);

@@ -1,11 +1,11 @@
-//! Recognizes commands that lose nothing by a short delay. `apply` does not use this.
+//! Identifies commands that can be delayed briefly at no cost. Not used by `apply`.
 
 use super::claim::requested_locks;
 use super::state::StateMachine;
 use crate::{Hold, Operation, RequestView, Wait};
 
 impl StateMachine {
-    /// Whether this operation waits for a lock that must go to another waiter first.
+    /// Returns whether the operation would wait for a lock that must be granted to another waiter first.
     #[must_use]
     pub fn would_wait_behind_others(&self, operation: &Operation) -> bool {
         let (Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, token: None })) = operation else {

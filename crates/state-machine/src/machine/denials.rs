@@ -1,4 +1,4 @@
-//! Denies commands before they reach the log, and describes denials for the audit log. `apply` uses none of this.
+//! Denies commands before they reach the log, and describes denials for the audit log. Not used by `apply`.
 
 use super::authorization::OwnerAction;
 use super::state::{ClientIdentity, StateMachine};
@@ -6,13 +6,13 @@ use crate::tables::keys::LockKey;
 use crate::tables::rows::RequestState;
 use crate::{Denial, DenialReason, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
 
-/// A namespace and a lock in it.
+/// A namespace and a lock name.
 type Target<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl StateMachine {
-    /// Whether a node should submit an operation for a client. This denies everything that `apply` would deny, and also
-    /// requests that cannot concern anything the client owns. Those would take up room in the log, and their outcomes
-    /// would reveal which leases of other clients are alive.
+    /// Checks whether a node should submit an operation on behalf of a client. Denies everything that `apply` would
+    /// deny, as well as requests that cannot affect anything the client owns. Such requests would waste log space, and
+    /// their outcomes would reveal which of other clients' leases are alive.
     pub fn check_submission(&self, principal: Option<&Principal>, operation: &Operation) -> Result<(), DenialReason> {
         if principal.is_none() && !self.is_token_required() {
             return Ok(());
@@ -46,7 +46,7 @@ impl StateMachine {
         if targets_own_lease { Ok(()) } else { Err(DenialReason::Unnamed) }
     }
 
-    /// The name of a principal in the audit log.
+    /// Returns the name under which a principal appears in the audit log.
     #[must_use]
     pub fn principal_name(&self, principal: &Principal) -> &str {
         match principal {
@@ -76,7 +76,7 @@ impl StateMachine {
         reason: DenialReason,
         operation: &Operation,
     ) -> Denial {
-        // A client can send any name with a fencing token, so the lock of the grant counts.
+        // A client can send any lock name with a fencing token, so report the grant's actual lock.
         let foreign_grant_target = |token: FencingToken| {
             self.check_grant_owner(self.identify(principal).ok()?, token, OwnerAction::RenewOrRelease).err()?;
             self.tables.grants().get(&token).map(|grant| lock_target(self.tables.lock_of(grant)))

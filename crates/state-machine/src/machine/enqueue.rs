@@ -1,7 +1,7 @@
 //! Queues acquires.
 //!
-//! Every wait ends after `wait_ms_max`, also under a session, and its client arms it again. A blocked request for
-//! several locks keeps all of them idle, so all requests have the same bound.
+//! Every wait times out within `wait_ms_max`, even under a session, and the client must re-arm it. The same bound
+//! applies to all requests because a blocked request for several locks keeps all of them idle.
 
 use super::claim::requested_locks;
 use super::state::StateMachine;
@@ -50,7 +50,7 @@ impl StateMachine {
         Outcome::Queued(QueueOutcome { ahead, deadline })
     }
 
-    /// Ends a wait because its client now only tries.
+    /// Removes a request from the queue because its latest attempt is a try-lock.
     pub(super) fn leave_queue(&mut self, acquire: &Acquire, body_hash: Option<BodyHash>, waiter: WaiterId) -> Outcome {
         self.end_waiter(waiter, LossReason::Cancelled, false);
         self.grant_freed_locks();
@@ -59,7 +59,6 @@ impl StateMachine {
         Outcome::Held(self.held_outcome(acquire, &requested_locks(acquire)))
     }
 
-    /// The length of the longest queue of these locks.
     fn longest_queue_len(&self, requested: &[RequestedLock]) -> u32 {
         let waiters =
             |requested: &RequestedLock| self.tables.locks().get(&requested.lock).map_or(0, |lock| lock.waiter_count());

@@ -1,13 +1,13 @@
 //! Expiry in log time. An item is alive while `now <= deadline`.
 //!
-//! An entry without commands expires at most 512 items. One with commands expires 32, or four per named lock if that is
-//! more. The callers of its commands wait for this, and up to eight entries are on their way at once. With 300,000
-//! leases due at once beside 64 callers, 1,024 items for every entry left 50 cycles per second and caused an election.
-//! But an acquire leaves up to four items that expire later. With less than four per lock, they would pile up under a
-//! steady load.
+//! An entry without commands expires at most 512 items. An entry with commands expires 32, or four per named lock if
+//! that is more. The bound is low because the clients of those commands wait for this work, and up to eight entries are
+//! in flight at a time. With 300,000 leases due simultaneously and 64 active clients, a bound of 1,024 items per entry
+//! reduced throughput to 50 cycles per second and caused an election. On the other hand, an acquire leaves up to four
+//! items that expire later, so with fewer than four per lock they would pile up under sustained load.
 //!
-//! To *touch* an item is to end it if it is due. A command touches what it names, so an item whose expiry has to wait
-//! harms no caller. Only those that already wait for its lock have to wait for its turn.
+//! A command first expires any due item that it refers to, so a backlog of expiries does not affect new requests. Only
+//! requests that are already queued for a lock have to wait for the backlog.
 
 use super::state::StateMachine;
 use crate::tables::deadlines::ExpiryItem;
@@ -16,8 +16,8 @@ use crate::tables::rows::RequestState;
 use crate::{Command, FencingToken, LeaseId, LogTime, LossReason, RequestId};
 
 impl StateMachine {
-    /// Ends due items in the order of deadline and id, as many as an entry with these commands may. A lease counts with
-    /// all that hangs on it, and the last one may exceed the bound. Nothing is granted yet.
+    /// Expires due items in order of deadline and id, up to the budget for an entry with these commands. A lease is
+    /// charged for all its grants and waits, and the last lease may exceed the budget. Freed locks are not granted yet.
     pub(super) fn expire_due(&mut self, commands: &[Command]) {
         let mut budget = self.bounds.expiries_max(commands, self.level());
         while budget > 0 {
@@ -43,12 +43,12 @@ impl StateMachine {
         }
     }
 
-    /// Whether nothing can be due, so that nothing has to be touched.
+    /// Returns true if no item can be due, in which case expiry checks can be skipped.
     pub(super) fn is_nothing_due(&self) -> bool {
         self.tables.deadlines().earliest().is_none_or(|earliest| !self.tables.is_due(earliest))
     }
 
-    /// Ends a lease that is due although its turn has not come.
+    /// Expires a lease if it is due, without waiting for `expire_due` to reach it.
     pub(super) fn expire_lease_if_due(&mut self, lease: LeaseId) {
         if !self.is_nothing_due()
             && self.tables.leases().get(&lease).is_some_and(|lease| self.tables.is_due(lease.deadline))
@@ -78,7 +78,7 @@ impl StateMachine {
         self.freed_locks.insert(lock.clone());
     }
 
-    /// Ends a waiter that is due, or whose lease is due. Returns whether it still waits.
+    /// Expires a waiter if it or its lease is due. Returns whether it is still queued.
     pub(super) fn check_waiter_alive(&mut self, waiter: WaiterId) -> bool {
         let claim = self.tables.waiters().get(&waiter).map(|waiter| &waiter.claim);
         if let Some(lease) = claim.and_then(|claim| self.tables.lease_of_claim(claim)) {
@@ -95,7 +95,8 @@ impl StateMachine {
         }
     }
 
-    /// Touches a request, its wait or its grants, and the mark of its client instance.
+    /// Expires whichever of these are due: the request's record, its wait or grants, and the low-water mark of its
+    /// client instance.
     pub(super) fn expire_request_if_due(&mut self, id: RequestId) {
         if self.is_nothing_due() {
             return;
@@ -121,8 +122,9 @@ impl StateMachine {
         }
     }
 
-    /// Nothing expires before this time. It can be too early after a renewal, but something is due whenever it has
-    /// passed. None: nothing can expire. A quiet time counts, so that log time goes on until its end.
+    /// Returns a lower bound on the next expiry, or `None` if nothing can expire. The bound can be too early after a
+    /// renewal, but once it has passed, something is due. The end of a grace period counts as a deadline so that log
+    /// time keeps advancing until then.
     #[must_use]
     pub fn earliest_deadline(&self) -> Option<LogTime> {
         let earliest = self.tables.deadlines().earliest();

@@ -4,7 +4,7 @@ use crate::validate;
 use crate::{ForceRelease, LossReason, Outcome, Rejection, ReleaseOutcome};
 
 impl StateMachine {
-    /// Ends the grant with this token, and no later one. Its lock-delay begins.
+    /// Ends the grant with this token and starts its lock delay. A later grant of the lock is not affected.
     pub(super) fn force_release(&mut self, force: &ForceRelease) -> Result<Outcome, Rejection> {
         validate::existing_lock(&force.namespace, &force.name)?;
         validate::force_release_reason(&force.reason, &self.tables.limits(&force.namespace))?;

@@ -1,4 +1,4 @@
-//! Makes grants, with their lease and the record of their request.
+//! Creates grants, along with their lease and request record.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl StateMachine {
-    /// Marks the lease that a request got of its own with the caller who asked. A session has an owner already.
+    /// Records the principal that owns a lease created by an acquire. A session already has an owner.
     pub(super) fn record_lease_owner(
         &mut self,
         lease_request: LeaseRequest,
@@ -26,8 +26,8 @@ impl StateMachine {
         }
     }
 
-    /// Makes a grant for each lock, a lease if the request names none, and the record of the request. `queued_until` is
-    /// the deadline of the wait that this ends.
+    /// Creates a grant for each lock, a lease if the request has no session, and the request record. If the request was
+    /// queued, `queued_until` is the deadline of its wait.
     pub(super) fn grant(
         &mut self,
         claim: Claim,
@@ -44,7 +44,8 @@ impl StateMachine {
                 self.create_lease(&claim, ttl_ms, None, renewal_state)
             }
             LeaseRequest::Hold { ttl_ms } => {
-                // Its client may be gone. If not, its next request extends the lease to the full TTL.
+                // The client may be gone, so cap the lease at the wait's deadline. If the client is alive, its next
+                // request extends the lease to the full TTL.
                 let deadline_max = queued_until.filter(|_| self.level() >= LEVEL_HOLD_ORDER);
                 self.create_lease(&claim, ttl_ms, deadline_max, RenewalState::HOLD_FLAG)
             }
@@ -76,7 +77,7 @@ impl StateMachine {
         granted
     }
 
-    /// Records that a request gets its grants now, and returns the slot of the record.
+    /// Marks a request as granted and returns the slot of its record.
     pub(super) fn record_grant(
         &mut self,
         claim: &Claim,
@@ -91,7 +92,6 @@ impl StateMachine {
         self.tables.upsert_granted_request(claim.request, Request::new(attempt, body_hash, state), &claim.extras)
     }
 
-    /// Emits the event of a grant.
     pub(super) fn emit_granted(
         &mut self,
         namespace: Arc<str>,
@@ -103,7 +103,7 @@ impl StateMachine {
         self.emit(namespace, EventKind::Granted { request, attempt, granted: granted.clone(), owner });
     }
 
-    /// Makes a lease for the grants of one request. Its first deadline is no later than `latest`.
+    /// Creates a lease for the grants of one request. Its initial deadline is capped at `deadline_max`.
     fn create_lease(
         &mut self,
         claim: &Claim,
@@ -128,7 +128,7 @@ impl StateMachine {
         self.tables.insert_lease(id, lease)
     }
 
-    /// What a request holds, with the time that is left now.
+    /// Returns the grants that a request still holds, with the current remaining TTL.
     pub(super) fn current_grant_outcome(&self, id: RequestId) -> Option<GrantOutcome> {
         let lease = self.live_grants(id).next()?.1.slots.lease;
         let lock = |(token, grant): (_, &Grant)| {
@@ -138,7 +138,7 @@ impl StateMachine {
         Some(self.grant_outcome(lease, self.live_grants(id).map(lock).collect()))
     }
 
-    /// The answer for these grants of a lease, with the time that is left now.
+    /// Builds the outcome for these grants of a lease, with the current remaining TTL.
     pub(super) fn grant_outcome(&self, lease: SlotId, grants: Arc<[GrantedLock]>) -> GrantOutcome {
         let row = self.tables.leases().row(lease);
         let (id, lease) = (row.key, &row.value);
@@ -147,7 +147,7 @@ impl StateMachine {
         GrantOutcome { lease: id, grants, left_ms, confirm, forced: lease.forced_releases.into() }
     }
 
-    /// Replaces a grant by a new one on the same lease. The lock is not free in between.
+    /// Replaces a grant with a new one on the same lease. The lock is never free in between.
     pub(super) fn replace_grant(
         &mut self,
         replaced: FencingToken,
@@ -180,7 +180,7 @@ impl StateMachine {
             owner: grant.owner.clone(),
         };
         self.emit(claim.namespace.clone(), kind);
-        // A downgrade may leave room for waiters.
+        // A downgrade may unblock waiters.
         self.freed_locks.insert(lock.clone());
         let (owner, lease) = (grant.owner.clone(), grant.slots.lease);
         let converted = GrantedLock { name, mode: grant.mode, token };

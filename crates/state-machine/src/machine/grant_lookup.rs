@@ -1,20 +1,21 @@
-//! Grants that a command names by lock and token.
+//! Resolves the grant that a command identifies by lock name and token.
 
 use super::state::StateMachine;
 use crate::{FencingToken, LossReason, Rejection};
 
-/// What a lock and a token name.
+/// The status of the grant identified by a lock name and token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GrantStatus {
-    /// A grant of the lock.
+    /// The grant is a current grant of the lock.
     Held,
-    /// A grant that has ended, of this lock or of one that is forgotten. The reason is there if it is remembered.
+    /// The grant has ended, with the reason if it is still recorded. If there is no record, the token may have belonged
+    /// to another lock.
     Ended(Option<LossReason>),
 }
 
 impl StateMachine {
-    /// Ends the grant if it is due, then tells what the token names. The token of another lock is refused, and so is
-    /// one that was never given out.
+    /// Expires the grant if it is due, then returns its status. Rejects a token that belongs to another lock or was
+    /// never issued.
     pub(super) fn resolve_grant(
         &mut self,
         namespace: &str,

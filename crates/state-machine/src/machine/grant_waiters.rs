@@ -1,7 +1,7 @@
 //! Grants freed locks to their waiters.
 //!
-//! All callers wait while an entry is applied. So it grants only so many locks to waiters, and the rest comes with the
-//! next entry ([`crate::SIDE_EFFECTS_PER_ENTRY_MAX`]).
+//! All clients wait while an entry is applied, so each entry grants a bounded number of locks to waiters and defers the
+//! rest to the next entry ([`crate::SIDE_EFFECTS_PER_ENTRY_MAX`]).
 
 use std::collections::BTreeSet;
 
@@ -12,16 +12,16 @@ use crate::tables::queue::Lock;
 use crate::tables::rows::{Request, RequestedLock, Waiter};
 
 impl StateMachine {
-    /// Grants freed locks to their waiters, in log order over all these locks. Waiters that are due get nothing. What
-    /// is too much for one entry is left to the next.
+    /// Grants freed locks to their waiters, in log order across all those locks. Waiters that are due are expired
+    /// instead. Work beyond this entry's budget is deferred to the next entry.
     pub(super) fn grant_freed_locks(&mut self) {
-        // The usual case.
+        // Fast path.
         if self.freed_locks.is_empty() {
             return;
         }
         let mut woken = BTreeSet::new();
         loop {
-            // Everything that leaves does so before anything is granted: a session leaves with all its waits at once.
+            // Process all removals before granting anything, because an ending session drops all its waits together.
             while let Some(key) = self.freed_locks.pop_first() {
                 self.tables.lock_mut(&key).into_iter().for_each(|lock| lock.wake_waiters(&mut woken));
             }
@@ -37,10 +37,10 @@ impl StateMachine {
         }
     }
 
-    /// Postpones a waiter that fits now to the next entry. Until then, one of its locks is blocked.
+    /// Defers a grantable waiter to the next entry. One of its locks stays blocked until then.
     fn postpone_grant(&mut self, id: WaiterId) {
         let Some(Waiter { claim, .. }) = self.tables.waiters().get(&id) else { return };
-        // The lock with the most waiters, so that all of them are postponed at once.
+        // Block the lock with the longest queue, so that all its waiters are deferred together.
         let queue_len =
             |requested: &&RequestedLock| self.tables.locks().get(&requested.lock).map_or(0, Lock::waiter_count);
         let longest = claim.locks.iter().rev().max_by_key(queue_len).expect("a request names a lock");
@@ -48,8 +48,8 @@ impl StateMachine {
         self.tables.check_grantable(id);
     }
 
-    /// Ends a wait with a grant. The answer may reach the client late. So without a session it has to renew the lease
-    /// before it counts on any time. If its caller has lost the right to the lock, the wait ends without a grant.
+    /// Grants a waiter its locks, or cancels the wait if its principal has lost permission. The response may reach the
+    /// client late, so a client without a session must renew the lease before relying on it.
     fn grant_waiter(&mut self, id: WaiterId) {
         if !self.is_waiter_authorized(id) {
             self.consume_side_effect_budget(1);
@@ -75,10 +75,10 @@ impl StateMachine {
         }
     }
 
-    /// Ends the holders, waiters and lock-delays of these locks that are due, and hands over what that frees. Once an
-    /// entry has no room left for side effects, the others count as alive until a later entry ends them.
+    /// Expires the due holders, waiters and lock delays of these locks, and grants any freed locks to waiters. Once the
+    /// entry's side-effect budget is exhausted, the remaining items count as alive until a later entry expires them.
     pub(super) fn expire_due_on_locks(&mut self, requested: &[RequestedLock]) {
-        // The usual case, and a lock can have very many holders.
+        // Fast path; a lock can have a very large number of holders.
         if self.is_nothing_due() {
             return;
         }
@@ -93,8 +93,8 @@ impl StateMachine {
                     self.expire_grant_if_due(token);
                 }
             }
-            // A new request stands behind the waiters, so they matter only if the holders leave room for it. But an
-            // upgrade that waits blocks another upgrade.
+            // A new request queues behind the waiters, so they matter only if the holders alone do not block it. A
+            // pending upgrade always matters, because it blocks another upgrade.
             let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
             let upgrade = lock.pending_upgrade();
             let queued = if lock.excludes(requested.mode) {
@@ -103,7 +103,7 @@ impl StateMachine {
                 lock.waiters_to_check(entry, self.bounds.expiry_checks_per_lock_max)
             };
             for waiter in upgrade.into_iter().chain(queued) {
-                // An upgrade that waits is checked in any case, because another one is refused for it.
+                // Check a pending upgrade regardless of the budget, because it causes a second upgrade to be rejected.
                 if self.side_effects_left > 0 || upgrade == Some(waiter) {
                     self.check_waiter_alive(waiter);
                 }

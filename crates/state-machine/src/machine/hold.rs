@@ -1,7 +1,7 @@
-//! A hold: an acquire whose sends renew its lease (RULES.md, M95 to M98).
+//! Holds: acquires whose resends renew the lease (RULES.md, M95 to M98).
 //!
-//! The client says which locks it wants, again and again, and is told how things are. Underneath are the request, the
-//! wait and the lease of any acquire.
+//! The client repeatedly sends the same request for its locks and receives the current status each time. Internally, a
+//! hold uses the same request record, wait and lease as any other acquire.
 
 use std::borrow::Cow;
 
@@ -15,12 +15,12 @@ use crate::{
     RenewLease, RenewOutcome, RequestId, Wait,
 };
 
-/// The attempt with which the end of a hold is remembered. No other one follows it.
+/// The attempt number under which the end of a hold is recorded. No attempt can supersede it.
 const FINAL_ATTEMPT: Attempt = Attempt::MAX;
 
 impl StateMachine {
-    /// Renews the lease if the request has its locks. Otherwise this is the next attempt of the acquire, unless the
-    /// client had the locks before.
+    /// Renews the lease if the hold has its locks. Otherwise treats the command as the next attempt of the acquire,
+    /// unless the client held the locks before.
     pub(super) fn hold(&mut self, hold: &Hold) -> Result<Outcome, Rejection> {
         let acquire = &hold.acquire;
         let LeaseRequest::Hold { ttl_ms } = acquire.lease else {
@@ -45,7 +45,7 @@ impl StateMachine {
             }
             _ if hold.token.is_some() => Err(self.not_held_rejection(hold)),
             Some(_) if self.level() >= LEVEL_HOLD_ORDER => self.resend_hold(acquire),
-            // Below that level, requests count in the order of their arrival.
+            // Below `LEVEL_HOLD_ORDER`, requests take effect in arrival order.
             Some((attempt, ..)) if acquire.attempt == 0 || acquire.wait != Wait::Try => {
                 self.acquire(&*with_attempt(acquire, (attempt + 1).min(FINAL_ATTEMPT - 1))?)
             }
@@ -53,8 +53,8 @@ impl StateMachine {
         }
     }
 
-    /// Another request of a hold that does not have its locks. The one with the greatest `send` decides whether the
-    /// hold waits, and with which TTL. A request without a `send`, or with the same one, counts as the newest.
+    /// Handles a resend of a hold that has not been granted. The request with the greatest `send` determines whether
+    /// the hold waits, and with which TTL. A request with no `send` or an equal one counts as the newest.
     fn resend_hold(&mut self, sent: &Acquire) -> Result<Outcome, Rejection> {
         let existing = self.tables.requests().get(&sent.request).expect("the hold is known").clone();
         let is_late = (1..existing.attempt).contains(&sent.attempt);
@@ -66,7 +66,7 @@ impl StateMachine {
                 match acquire.wait {
                     Wait::Try if !is_late => return Ok(self.leave_queue(&acquire, existing.body_hash, waiter)),
                     Wait::Try => {}
-                    // As with a lease, every request extends the time, and none takes back what was promised.
+                    // As with a lease, any request can extend the deadline, but none can shorten it.
                     Wait::For { wait_ms } => {
                         let deadline = self.queue_outcome(waiter).deadline.max(self.now().plus_ms(wait_ms));
                         self.tables.set_waiter_deadline(waiter, deadline);
@@ -78,7 +78,7 @@ impl StateMachine {
                 self.record_request(&acquire, Request { attempt: acquire.attempt, ..existing });
                 Ok(Outcome::Queued(self.queue_outcome(waiter)))
             }
-            // The refusal stands. A copy must not take a lock that its client has given up on.
+            // Repeat the rejection. A duplicate must not acquire a lock that its client has given up on.
             RequestState::Held { .. } | RequestState::Rejected { .. } if is_late || is_same_try => {
                 self.acquire(&acquire)
             }
@@ -87,7 +87,7 @@ impl StateMachine {
         }
     }
 
-    /// The request has its locks. An earlier attempt that comes late renews them, too, which does no harm.
+    /// Renews the lease of a granted hold. A delayed earlier attempt also renews it, which is harmless.
     fn renew_hold(&mut self, id: RequestId, ttl_ms: u64) -> Result<Outcome, Rejection> {
         let lease = self.granted_lease_of(id).expect("a granted request has a grant");
         match self.validate_renewal(&RenewLease { lease, ttl_ms: Some(ttl_ms), exact: None }, false) {
@@ -100,7 +100,7 @@ impl StateMachine {
         Ok(Outcome::Granted(self.current_grant_outcome(id).expect("a granted request has a grant")))
     }
 
-    /// The client had the locks, and the end of its request is no longer remembered.
+    /// Builds the rejection for a client that once held the locks but whose request record has since been removed.
     fn not_held_rejection(&self, hold: &Hold) -> Rejection {
         let token = hold.token.unwrap_or_default();
         let reason = self.tables.losses().get_by_token(token).map(|(_, loss)| loss.reason);
@@ -108,7 +108,7 @@ impl StateMachine {
         Rejection::NotHeld { token, name, reason }
     }
 
-    /// Ends a hold for good, whatever attempts still come. A repeated command is told the same.
+    /// Ends a hold permanently; later attempts have no effect. A repeated command returns the same outcome.
     pub(super) fn end_hold(&mut self, end: &EndHold) -> Result<Outcome, Rejection> {
         let id = end.request;
         validate::request_id(id)?;
@@ -148,7 +148,7 @@ impl StateMachine {
         }]))
     }
 
-    /// Remembers the end of a hold as that of its last possible attempt.
+    /// Records the end of a hold under `FINAL_ATTEMPT`.
     fn record_hold_end(&mut self, id: RequestId, body_hash: Option<BodyHash>, ended: EndedOutcome) {
         if self.covering_low_water_mark(id).is_none() {
             let until =
@@ -159,7 +159,7 @@ impl StateMachine {
         self.update_low_water_mark(id.client, 0);
     }
 
-    /// Until when an id is remembered that was released before any of its requests arrived.
+    /// Returns the retention deadline for a hold id that was released before any of its requests arrived.
     fn early_release_retention_deadline(&self, id: RequestId) -> LogTime {
         if self.level() < LEVEL_HOLD_ORDER {
             return self.retention_deadline();
@@ -172,7 +172,7 @@ impl StateMachine {
     }
 }
 
-/// The same acquire as this attempt.
+/// Returns `acquire` with its attempt number set to `attempt`.
 fn with_attempt(acquire: &Acquire, attempt: Attempt) -> Result<Cow<'_, Acquire>, Rejection> {
     match attempt {
         FINAL_ATTEMPT => Err(invalid("send", format!("must be at most {}", FINAL_ATTEMPT - 1))),

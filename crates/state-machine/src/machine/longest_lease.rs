@@ -1,27 +1,27 @@
-//! The longest lease. A cluster that takes the place of this one grants nothing for as long.
+//! Finds the longest lease, which determines the grace period of a cluster that replaces this one.
 
 use std::sync::Arc;
 
 use super::state::StateMachine;
 use crate::LeaseRequest;
 
-/// Looks for the longest time that a lease or session has left now, or gets with a renewal; also one that a waiter asks
-/// for. There can be millions, so this looks at some hundred at a time, and others can use the tables in between.
+/// An incremental scan for the longest duration of any lease or session: its remaining time, the TTL that a renewal
+/// would give it, or the TTL requested by a waiter. There can be millions of leases, so the scan reads a few hundred at
+/// a time and lets others access the state in between.
 ///
-/// The answer counts every lease that was there at the beginning. Limits that were lowered before leave it as it is.
-/// What is made or renewed meanwhile gets no more time than the limits allow, which the reader has to count, too.
+/// The result covers every lease that existed when the scan began, even if the limits had been lowered before then.
+/// Leases created or renewed during the scan are bounded by the limits, which the caller must also take into account.
 #[derive(Debug)]
 pub struct LongestLeaseScan {
-    /// Which limits these tables had at the beginning.
+    /// Identifies the limits in effect when the scan began. Compared by pointer.
     limits_version: Arc<()>,
-    /// The parts of the tables that were looked at.
     next_waiter_chunk: usize,
     next_lease_chunk: usize,
     longest_ms: u64,
 }
 
 impl LongestLeaseScan {
-    /// Begins with these tables, and looks at nothing yet.
+    /// Starts a scan of `state` without reading any rows yet.
     #[must_use]
     pub fn new(state: &StateMachine) -> Self {
         Self {
@@ -32,10 +32,11 @@ impl LongestLeaseScan {
         }
     }
 
-    /// Looks at the next part. False: there is none.
+    /// Scans the next chunk. Returns false if no chunks remain.
     pub fn scan_next_chunk(&mut self, state: &StateMachine) -> bool {
         let tables = &state.tables;
-        // Who waits may get its lease meanwhile. So leases come later, and it is seen as one of the two.
+        // A waiter may be granted its lease during the scan. Scanning waiters before leases ensures that it is seen as
+        // one or the other.
         if let Some(waiters) = tables.waiters().iter_chunk(self.next_waiter_chunk) {
             self.next_waiter_chunk += 1;
             let requested_ttls = waiters.map(|(_, waiter)| match waiter.claim.lease {
@@ -52,8 +53,8 @@ impl LongestLeaseScan {
         true
     }
 
-    /// Returns the time that was found, once there are no more parts. If limits have changed since the beginning, or a
-    /// snapshot took the place of the tables, it looks at all of them at once.
+    /// Returns the longest duration in ms. Call this after all chunks have been scanned. If the limits changed or a
+    /// snapshot was installed during the scan, rescans everything in a single pass.
     #[must_use]
     pub fn finish(self, state: &StateMachine) -> u64 {
         let is_unchanged = Arc::ptr_eq(&self.limits_version, state.tables.limits_in_force());
@@ -62,7 +63,7 @@ impl LongestLeaseScan {
 }
 
 impl StateMachine {
-    /// Returns what [`LongestLeaseScan`] finds, in one go.
+    /// Runs a complete [`LongestLeaseScan`] in a single pass.
     #[must_use]
     pub fn longest_lease_ms(&self) -> u64 {
         let mut scan = LongestLeaseScan::new(self);

@@ -1,6 +1,6 @@
-//! The rules of locks. They read the tables, and change them only through the methods of `Tables`.
+//! The lock semantics. This code reads the state directly but modifies it only through the methods of `Tables`.
 //!
-//! `apply` is the entry point, and each command has a file of its own. No file calls into one that calls back.
+//! `apply` is the entry point, and each command has its own file. There are no call cycles between files.
 
 mod access;
 mod acquire;

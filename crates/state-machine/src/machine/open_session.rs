@@ -6,8 +6,8 @@ use crate::{EventKind, LogTime, OpenSession, OpenSessionOutcome, Outcome, Reject
 use crate::{validate, validate::invalid, validate::limit_reached};
 
 impl StateMachine {
-    /// Opens a session. A repeated command is told the time that is left, and renews nothing. The id of an ended
-    /// session cannot be opened again, as far as the end is remembered.
+    /// Opens a session. A repeated command returns the remaining TTL without renewing the session. The id of an ended
+    /// session cannot be reused while its end is still recorded.
     pub(super) fn open_session(&mut self, open: &OpenSession) -> Result<Outcome, Rejection> {
         let session = open.session;
         if !session.is_session() {

@@ -1,4 +1,4 @@
-//! The state as rows for checkpoints and snapshots, and back.
+//! Converts the state to and from rows for checkpoints and snapshots.
 
 use super::state::StateMachine;
 use crate::tables::change_tracker::ChangedRows;
@@ -6,22 +6,22 @@ use crate::tables::keys::request_page;
 use crate::tables::schema::Tables;
 use crate::{EntryId, HEADER_KEY, RestoreError, Revision};
 
-/// One changed row of the tables, for the checkpoint.
+/// A changed row to be written to the checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowChange {
-    /// The tag of the table (one byte), then the key within the table.
+    /// A one-byte table tag followed by the key within the table.
     pub key: Vec<u8>,
-    /// The encoded row. None: the row was removed.
+    /// The encoded row, or `None` if the row was removed.
     pub value: Option<Vec<u8>>,
 }
 
-/// The rows that changed since the last call. The header row is always among them: applied entry, membership, log time,
-/// counters, level, limits, state hash.
+/// The rows that changed since changes were last taken. Always includes the header row, which holds the applied entry,
+/// membership, log time, counters, format level, limits and state hash.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// In key order.
+    /// The rows, sorted by key.
     pub rows: Vec<RowChange>,
-    /// The last applied entry that is included in these rows.
+    /// The last applied entry reflected in these rows.
     pub applied: Option<EntryId>,
     /// See [`StateMachine::newest_event`].
     pub newest_event: Revision,
@@ -30,8 +30,8 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// How many changed requests share their page of the checkpoint with no other changed row. These are expensive to
-    /// write. The requests of holds are scattered like this, because their ids are random.
+    /// Returns the number of changed requests that are the only changed row on their checkpoint page. These are
+    /// expensive to write. Hold requests are scattered in this way because their ids are random.
     #[must_use]
     pub fn scattered_request_count(&self) -> usize {
         let same_page = |one: &RowChange, next: &RowChange| request_page(&one.key) == request_page(&next.key);
@@ -39,7 +39,7 @@ impl Changes {
     }
 }
 
-/// Rows that were taken from the tables and are not sorted yet.
+/// Changed rows that have been taken from the state but not yet sorted.
 #[derive(Debug)]
 pub struct UnsortedChanges {
     header: Vec<u8>,
@@ -50,7 +50,7 @@ pub struct UnsortedChanges {
 }
 
 impl UnsortedChanges {
-    /// In key order, the header first.
+    /// Sorts the rows by key, with the header first.
     #[must_use]
     pub fn into_changes(self) -> Changes {
         let header = RowChange { key: HEADER_KEY.to_vec(), value: Some(self.header) };
@@ -62,12 +62,12 @@ impl UnsortedChanges {
 }
 
 impl StateMachine {
-    /// Takes the rows that changed since the last call, in key order, the header first.
+    /// Takes the rows that changed since the last call, sorted by key with the header first.
     pub fn take_changes(&mut self) -> Changes {
         self.take_unsorted_changes().into_changes()
     }
 
-    /// The same, but the rows are sorted later, when no caller has to wait for the tables.
+    /// Like `take_changes`, but defers sorting so that it does not block access to the state.
     pub fn take_unsorted_changes(&mut self) -> UnsortedChanges {
         let rows = self.tables.take_changed_rows();
         UnsortedChanges {
@@ -79,21 +79,21 @@ impl StateMachine {
         }
     }
 
-    /// How many rows changed since the last [`Self::take_changes`], without the header and without those that came and
-    /// went in between. This is cheap.
+    /// Returns the number of rows changed since the last [`Self::take_changes`], excluding the header and rows that
+    /// were both inserted and deleted in that time. Cheap to call.
     #[must_use]
     pub fn changed_row_count(&self) -> usize {
         self.tables.changed_row_count()
     }
 
-    /// About how many bytes the rows take in a checkpoint or a snapshot. This is cheap. It leaves out what changed since
-    /// the last [`Self::take_changes`] or [`Self::state_hash`].
+    /// Returns the approximate size of the rows in a checkpoint or snapshot, in bytes. Cheap to call. Excludes changes
+    /// since the last [`Self::take_changes`] or [`Self::state_hash`].
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
         self.tables.stored_bytes()
     }
 
-    /// Every row, header first, as a snapshot contains them.
+    /// Returns all rows in snapshot order, header first.
     #[must_use]
     pub fn rows(&mut self) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.iter_rows().collect()
@@ -103,7 +103,8 @@ impl StateMachine {
         self.tables.rows()
     }
 
-    /// Builds the tables from rows in key order, and checks their hash. Afterwards no change waits for the checkpoint.
+    /// Builds the state from rows sorted by key, and verifies the state hash. The new state has no pending checkpoint
+    /// changes.
     pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Self, RestoreError> {
         let tables = Tables::from_rows(rows)?;
         let last_revision_of = |entry: EntryId| Revision { index: entry.index, ordinal: u32::MAX };
@@ -111,7 +112,7 @@ impl StateMachine {
         Ok(Self { tables, newest_event, ..Self::default() })
     }
 
-    /// Takes over what a checkpoint has noted beside the rows.
+    /// Restores the newest event revision, which a checkpoint stores separately from the rows.
     pub(crate) fn set_newest_event(&mut self, newest: Revision) {
         self.newest_event = newest;
     }

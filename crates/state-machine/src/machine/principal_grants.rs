@@ -1,14 +1,14 @@
-//! The grants of one principal.
+//! Lists the grants of one principal.
 //!
-//! No index leads from a principal to its leases, because every acquire would pay for it. So a reader scans the owned
-//! leases in parts, as in [`super::awaited`].
+//! Leases are not indexed by principal, because every acquire would pay for the index. Readers instead scan the owned
+//! leases in chunks, as in [`super::contended`].
 
 use super::state::StateMachine;
 use crate::{FencingToken, GrantView};
 
 impl StateMachine {
-    /// The tokens of a principal's grants in this part, unordered. None: the last part was read, or there is no such
-    /// principal.
+    /// Returns the fencing tokens of a principal's grants in this chunk, in no particular order. Returns `None` past
+    /// the last chunk or if the principal does not exist.
     #[must_use]
     pub fn principal_tokens_in_chunk(&self, principal: &str, chunk_index: usize) -> Option<Vec<FencingToken>> {
         let principal_id = self.principal_id(principal).ok()?;
@@ -22,7 +22,7 @@ impl StateMachine {
         Some(leases.flat_map(|lease| lease.grants.as_slice()).copied().collect())
     }
 
-    /// The grant with this token, unless it has ended.
+    /// Returns the grant with this token, or `None` if it has ended.
     #[must_use]
     pub fn grant_view(&self, token: FencingToken) -> Option<GrantView> {
         let lock = self.tables.lock_of(self.tables.grants().get(&token)?);

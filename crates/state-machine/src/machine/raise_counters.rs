@@ -2,7 +2,7 @@ use super::state::StateMachine;
 use crate::{Outcome, RAISED_COUNTER_MAX, RaiseCounters};
 
 impl StateMachine {
-    /// Never lowers them.
+    /// Raises the token and lease counters. Never lowers them.
     pub(super) fn raise_counters(&mut self, raise: RaiseCounters) -> Outcome {
         let (header, to) = (self.tables.header_mut(), raise.to.min(RAISED_COUNTER_MAX));
         header.next_token = header.next_token.max(to);
@@ -10,7 +10,7 @@ impl StateMachine {
         Outcome::Done
     }
 
-    /// Whether all new tokens and leases have this number or a higher one.
+    /// Returns whether all future tokens and lease numbers will be at least `number`.
     #[must_use]
     pub fn are_counters_at_least(&self, number: u64) -> bool {
         self.tables.header().next_token.min(self.tables.header().next_lease) >= number

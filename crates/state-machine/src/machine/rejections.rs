@@ -1,4 +1,4 @@
-//! Refuses acquires, and remembers that.
+//! Rejects acquires and records the rejections.
 
 use super::state::StateMachine;
 use crate::tables::change_tracker::BodyHash;
@@ -6,7 +6,7 @@ use crate::tables::rows::{RecordedRejection, Request, RequestState, RequestedLoc
 use crate::{Acquire, HOLDER_LIST_LEN_MAX, HeldOutcome, HolderView, Outcome, Rejection};
 
 impl StateMachine {
-    /// Refuses a try because a lock is held. This is an ordinary answer.
+    /// Denies a try-lock because a lock is held. This is a normal outcome, not an error.
     pub(super) fn deny_try_lock(
         &mut self,
         acquire: &Acquire,
@@ -18,9 +18,9 @@ impl StateMachine {
         Outcome::Held(self.held_outcome(acquire, requested))
     }
 
-    /// Refuses the request and remembers the answer. A copy of this attempt, or a delayed earlier one, gets nothing
-    /// even if things have changed, because no caller waits for it. A later attempt is tried anew. Of a long cycle only
-    /// the first steps are remembered.
+    /// Rejects the request and records the rejection. A duplicate of this attempt or a delayed earlier one is never
+    /// granted, even if the state has changed, because no call is waiting for it. A later attempt is evaluated afresh.
+    /// Only the first steps of a long deadlock cycle are recorded.
     pub(super) fn record_rejection(
         &mut self,
         acquire: &Acquire,
@@ -39,7 +39,7 @@ impl StateMachine {
         }
     }
 
-    /// The refusal for the first lock that is in use with another limit of permits.
+    /// Returns a rejection for the first lock that is in use with a different permit limit.
     pub(super) fn permit_limit_conflict(&self, requested: &[RequestedLock]) -> Option<Rejection> {
         requested.iter().find_map(|requested| {
             let asked = requested.mode.permit_limit()?;

@@ -4,12 +4,12 @@ use crate::validate;
 use crate::{FencingToken, LEVEL_RELEASED_TOKENS, LossReason, Outcome, Rejection, Release, ReleaseOutcome};
 
 impl StateMachine {
-    /// Ends grants by their tokens, and hands the locks over in the same entry. A grant that has ended before is no
-    /// error, and the answer says why it ended if that is remembered. A token that belongs to another lock, or was
-    /// never given out, refuses the whole command.
+    /// Ends grants by token; the locks are granted to waiters in the same entry. A grant that has already ended is not
+    /// an error, and the outcome includes the reason if it is still recorded. The whole command is rejected if a token
+    /// belongs to another lock or was never issued.
     pub(super) fn release(&mut self, release: &Release) -> Result<Outcome, Rejection> {
         validate::release(release)?;
-        // The usual case, which needs no list.
+        // Fast path: a single lock needs no intermediate list.
         if let [held] = release.locks.as_slice() {
             let status = self.resolve_grant(&release.namespace, &held.name, held.token)?;
             return Ok(Outcome::Released(vec![self.release_one(held.token, status)]));

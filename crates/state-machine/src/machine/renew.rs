@@ -1,26 +1,26 @@
 //! Renewals of leases and sessions.
 //!
-//! A renewal tells how many grants of its lease were ended by force, and so does a grant. A session outlives such a
-//! loss, and the event of it can be lost with its stream. If a keep-alive only said that the session is alive, the
-//! holder would count on that lock, possibly for longer than the lock-delay. So the client looks its session up when
-//! the count has grown, and when a late answer shows a lower count than it knows.
+//! The outcomes of renewals and grants both report how many of the lease's grants have been force-released. A session
+//! outlives a force-release, and the event can be lost if its stream breaks. If a keep-alive reported only that the
+//! session is alive, the holder would keep relying on the lock, possibly beyond the lock delay. The client therefore
+//! fetches its session when the count increases, or when a delayed response has a lower count than it has already seen.
 
 use super::state::StateMachine;
 use crate::validate::{self, invalid};
 use crate::{ConditionalRenew, FencingToken, LeaseId, LossReason, Outcome, Rejection, Renew, RenewLease, RenewOutcome};
 
-/// A renewal that can be carried out.
+/// A renewal that has passed validation and can be applied.
 pub(super) struct ValidatedRenewal {
     lease: LeaseId,
     ttl_ms: u64,
-    /// Whether the deadline may move back.
+    /// Whether the deadline may move earlier.
     exact: bool,
 }
 
 impl StateMachine {
-    /// Renews leases and sessions, each for itself, or all or none. A deadline never moves back, so a late renewal does
-    /// no harm. Only a renewal that asks for an exact time can move it back. `late` says which of these find their
-    /// lease renewed by others; where it is shorter, none.
+    /// Renews leases and sessions, either independently or all or nothing. Only an exact renewal can move a deadline
+    /// earlier, so other renewals are harmless when delayed. `stale` flags the exact renewals whose lease has been
+    /// renewed in the meantime; missing elements count as false.
     pub(super) fn renew(&mut self, renew: &Renew, stale: &[bool]) -> Result<Outcome, Rejection> {
         if !renew.leases.is_empty() {
             validate::renewals(&renew.leases)?;
@@ -34,7 +34,7 @@ impl StateMachine {
             };
             return Ok(Outcome::Renewed(renewals.map(renew_one).collect()));
         }
-        // Carries out what was checked, even if one lease is named twice.
+        // Validate all renewals first and then apply them as validated, even if a lease is listed twice.
         let validated: Vec<_> = renewals.map(|(renewal, stale)| self.validate_renewal(renewal, stale)).collect();
         let skip_all = validated.iter().any(Result::is_err);
         let outcome = |validated: Result<ValidatedRenewal, RenewOutcome>| match validated {
@@ -45,7 +45,7 @@ impl StateMachine {
         Ok(Outcome::Renewed(validated.into_iter().map(outcome).collect()))
     }
 
-    /// The same, but an exact renewal does nothing if its lease was renewed since somebody looked at it.
+    /// Like `renew`, but an exact renewal has no effect if the lease's renewal count no longer matches `seen`.
     pub(super) fn renew_conditionally(
         &mut self,
         ConditionalRenew { renew, seen }: &ConditionalRenew,
@@ -53,7 +53,7 @@ impl StateMachine {
         if seen.len() != renew.leases.len() {
             return Err(invalid("seen", format!("has {} entries for {} leases", seen.len(), renew.leases.len())));
         }
-        // Looked up before any of them is renewed, because one lease may be named twice.
+        // Compare all counts before renewing anything, because a lease may be listed twice.
         let is_stale = |(renewal, seen): (&RenewLease, &u32)| {
             renewal.exact.is_some() && self.renewal_count(renewal.lease) != *seen
         };
@@ -70,7 +70,7 @@ impl StateMachine {
         RenewOutcome::Alive { left_ms: self.now().ms_until(deadline), forced: forced.into() }
     }
 
-    /// Checks a renewal. `Err`: its answer, if it cannot be carried out.
+    /// Validates a renewal. If it cannot be applied, returns its outcome as the error.
     pub(super) fn validate_renewal(
         &mut self,
         renewal: &RenewLease,
@@ -84,7 +84,8 @@ impl StateMachine {
             return Err(RenewOutcome::Gone { reason: self.lease_end_reason(id) });
         };
         if self.tables.is_due(lease.deadline) {
-            // It ends when its turn comes. A renewal may name thousands of leases, each with all that hangs on it.
+            // Leave the lease to regular expiry. A command may list thousands of leases, each with its own grants and
+            // waits.
             return Err(RenewOutcome::Gone { reason: Some(LossReason::Expired) });
         }
         if !self.may_renew(id) {
@@ -100,7 +101,7 @@ impl StateMachine {
             return Err(RenewOutcome::Untouched);
         }
         let ttl_ms = renewal.ttl_ms.unwrap_or(lease.ttl_ms);
-        // A ttl that the lease already has stays valid when limits are lowered.
+        // The lease's existing TTL remains valid even if the limits have been lowered.
         if ttl_ms != lease.ttl_ms {
             let limits = self.tables.limits(self.tables.namespace_of(lease));
             if !(limits.ttl_ms_min..=limits.ttl_ms_max).contains(&ttl_ms) {

@@ -4,8 +4,8 @@ use crate::validate;
 use crate::{EventKind, Outcome, Rejection, SetValue, SetValueOutcome};
 
 impl StateMachine {
-    /// Replaces the value of a grant if the command names the version in force. A repeated command finds its own value
-    /// one version later, and succeeds.
+    /// Replaces the value of a grant if the command specifies the current version. A repeated command finds its own
+    /// value at the next version and succeeds.
     pub(super) fn set_value(&mut self, set: &SetValue) -> Result<Outcome, Rejection> {
         validate::existing_lock(&set.namespace, &set.name)?;
         validate::value(&set.value, &self.tables.limits(&set.namespace))?;

@@ -1,4 +1,4 @@
-//! Limits and the format level.
+//! Commands that change the limits and the format level.
 
 use super::state::StateMachine;
 use crate::tables::limit_overrides::LimitOverrides;
@@ -22,7 +22,7 @@ impl StateMachine {
         Ok(Outcome::Done)
     }
 
-    /// Changes the named limits, and leaves the others as they are.
+    /// Changes the specified limits and leaves the others unchanged.
     pub(super) fn change_limits(&mut self, change: &ChangeLimits) -> Result<Outcome, Rejection> {
         check_changes(change)?;
         let before = self.limits_of(change.namespace.as_deref());
@@ -62,7 +62,7 @@ impl StateMachine {
         namespace.map_or_else(|| self.tables.header().limits.clone(), |name| self.tables.limits(name).into_owned())
     }
 
-    /// Refuses limits for one more namespace than there may be.
+    /// Fails if `namespace` has no overrides yet and the maximum number of namespaces with overrides has been reached.
     fn check_override_capacity(&self, namespace: &str) -> Result<(), Rejection> {
         let max = self.bounds.limited_namespaces_max;
         if self.tables.own_limits().find(namespace).is_none() && self.tables.own_limits().len() >= max {

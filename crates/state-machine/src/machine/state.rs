@@ -1,4 +1,4 @@
-//! The state machine: the tables, and what it notes while it applies an entry.
+//! The state machine: the replicated state, plus scratch state used while applying an entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,119 +9,120 @@ use crate::tables::owners::PrincipalId;
 use crate::tables::schema::Tables;
 use crate::{ApplyStats, ClusterId, EntryId, Event, EventKind, LogTime, Revision};
 
-/// Who calls.
+/// The identity of the client that sent a command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ClientIdentity {
-    /// Somebody without a name, who needs none. It may do everything but change access.
+    /// A client without an access token while tokens are optional. May do everything except manage access.
     #[default]
     Anonymous,
-    /// Somebody without a name, while everybody needs a token.
+    /// A client without an access token while tokens are required.
     Unauthenticated,
     Secret,
     Principal(PrincipalId),
 }
 
-/// The replicated tables.
+/// The replicated state machine.
 #[derive(Debug, Default)]
 pub struct StateMachine {
     pub(super) tables: Tables,
     pub(super) bounds: Bounds,
-    /// Locks that a waiter may be able to take now.
+    /// Locks that may have become grantable to a waiter.
     pub(super) freed_locks: BTreeSet<LockKey>,
-    /// How many more side effects this entry may have: see [`crate::SIDE_EFFECTS_PER_ENTRY_MAX`].
+    /// The current entry's remaining side-effect budget. See [`crate::SIDE_EFFECTS_PER_ENTRY_MAX`].
     pub(super) side_effects_left: usize,
-    /// How many more steps the deadlock searches of this entry may take: see [`crate::DEADLOCK_STEPS_PER_ENTRY_MAX`].
+    /// The current entry's remaining deadlock search budget. See [`crate::DEADLOCK_STEPS_PER_ENTRY_MAX`].
     pub(super) deadlock_steps_left: usize,
-    /// How many more bytes the refusals of this entry may say of holders: see [`crate::HOLDER_LIST_BYTES_PER_ENTRY_MAX`].
+    /// The current entry's remaining byte budget for holder lists. See [`crate::HOLDER_LIST_BYTES_PER_ENTRY_MAX`].
     pub(super) holder_list_bytes_left: usize,
-    /// Who sent the command that runs.
+    /// The sender of the current command.
     pub(super) identity: ClientIdentity,
-    /// Events of the entry that is being applied.
+    /// The events emitted so far by the current entry.
     pub(super) events: Vec<Event>,
-    /// An entry is being applied. This stays true if that panics.
+    /// True while an entry is being applied. Remains true if `apply` panics.
     pub(super) applying: bool,
-    /// For metrics. Nothing else depends on it.
+    /// Used only for metrics.
     pub(super) stats: ApplyStats,
-    /// See [`Self::newest_event`]. This is no part of the tables, because a node that was sent a snapshot knows less.
+    /// See [`Self::newest_event`]. Not part of the replicated state, because a node that installed a snapshot has only
+    /// an upper bound.
     pub(super) newest_event: Revision,
 }
 
 impl StateMachine {
-    /// An empty state, before the cluster is founded.
+    /// Creates an empty state that has not been bootstrapped.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Replaces capacities that are constants of the build, so that tests can reach them. All nodes of a cluster must
-    /// have the same.
+    /// Overrides the built-in bounds so that tests can reach them. All nodes of a cluster must use the same bounds.
     #[must_use]
     pub fn with_bounds(mut self, bounds: Bounds) -> Self {
         self.bounds = bounds;
         self
     }
 
-    /// False once an entry has panicked while it was applied. The tables are then in a state that no other node has, so
-    /// they must not be kept or sent.
+    /// Returns false if `apply` has panicked. The state then differs from that of every other node and must not be
+    /// persisted or sent.
     #[must_use]
     pub fn is_consistent(&self) -> bool {
         !self.applying
     }
 
-    /// Whether the entries from here on count in [`Self::stats`].
+    /// Sets whether subsequent entries are counted in [`Self::stats`].
     pub fn set_stats_enabled(&mut self, enabled: bool) {
         self.stats.enabled = enabled;
     }
 
-    /// What was counted since this state was made.
+    /// Returns the statistics collected since this state machine was created.
     #[must_use]
     pub fn stats(&self) -> &ApplyStats {
         &self.stats
     }
 
-    /// The last applied entry.
+    /// Returns the last applied entry.
     #[must_use]
     pub fn applied(&self) -> Option<EntryId> {
         self.tables.header().applied
     }
 
-    /// No event up to the last applied entry is later than this. It is the newest event, if this node knows that. If
-    /// the tables came from rows, it is the end of the entry that they include.
+    /// Returns an upper bound on the revisions of all events up to the last applied entry. This is the revision of the
+    /// newest event if available. For a state built from rows, it is the end of the last entry that they include.
     #[must_use]
     pub fn newest_event(&self) -> Revision {
         self.newest_event
     }
 
-    /// The last membership, and the entry that recorded it.
+    /// Returns the latest membership and the entry that recorded it.
     #[must_use]
     pub fn membership(&self) -> Option<(EntryId, &[u8])> {
         self.tables.header().membership.as_ref().map(|(entry, encoded)| (*entry, encoded.as_slice()))
     }
 
-    /// Log time.
+    /// Returns the current log time.
     #[must_use]
     pub fn now(&self) -> LogTime {
         self.tables.now()
     }
 
-    /// The id of the cluster, once it is founded.
+    /// Returns the cluster id, or `None` before the bootstrap.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.tables.header().cluster
     }
 
-    /// The format level in force.
+    /// Returns the current format level.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.tables.header().level
     }
 
-    /// The sum, modulo 2^128, of the hashes of all rows, header included. The hash function has a fixed key.
+    /// Returns the sum, modulo 2^128, of the hashes of all rows, including the header. The hash function uses a fixed
+    /// key.
     pub fn state_hash(&mut self) -> u128 {
         self.tables.state_hash()
     }
 
-    /// The same without changing anything. What it computes is not kept.
+    /// Like `state_hash`, but does not cache the hashes that it computes.
     #[must_use]
     pub fn peek_state_hash(&self) -> u128 {
         self.tables.peek_state_hash()
@@ -139,7 +140,7 @@ impl StateMachine {
     }
 }
 
-/// Lets the tests of the tables damage them.
+/// Direct access to the tables, so that their tests can corrupt them.
 #[cfg(test)]
 impl StateMachine {
     pub(crate) fn tables(&self) -> &Tables {

@@ -1,4 +1,4 @@
-//! Ends grants, leases and waits, whatever the reason.
+//! Ends grants, leases and waits, regardless of the cause.
 
 use super::state::StateMachine;
 use crate::containers::slots::SlotId;
@@ -9,8 +9,8 @@ use crate::tables::rows::{Grant, Lease, RequestedLock};
 use crate::{EventKind, FencingToken, LeaseId, LossReason};
 
 impl StateMachine {
-    /// Ends one grant. A lease of an acquire's own ends with its last grant, and that of a hold with the first one that
-    /// ends.
+    /// Ends a grant. An acquire's own lease ends with its last grant; a hold's lease ends as soon as any of its grants
+    /// does.
     pub(super) fn end_grant(&mut self, token: FencingToken, reason: LossReason, note: &str) {
         let Some(slot) = self.tables.grants().find(&token) else { return };
         let grant = self.terminate_grant(slot, reason, note);
@@ -22,7 +22,7 @@ impl StateMachine {
         }
     }
 
-    /// Ends a lease with its grants, then its waits. Returns the number of grants.
+    /// Ends a lease, first its grants and then its waits. Returns the number of grants ended.
     pub(super) fn end_lease(&mut self, id: LeaseId, reason: LossReason) -> u32 {
         let Some(slot) = self.tables.leases().find(&id) else { return 0 };
         let Lease { grants, session, .. } = self.tables.leases().value_at(slot);
@@ -39,7 +39,7 @@ impl StateMachine {
         u32::try_from(tokens.len()).unwrap_or(u32::MAX)
     }
 
-    /// Ends a wait without a grant. For an upgrade, call it while its shared grant still exists.
+    /// Ends a wait without a grant. For an upgrade, this must be called while the shared grant still exists.
     pub(super) fn end_waiter(&mut self, id: WaiterId, reason: LossReason, timed_out: bool) {
         let Some(waiter) = self.tables.waiters().get(&id) else { return };
         let (owner, lease) = (self.tables.owner_of(&waiter.claim), self.tables.lease_of_claim(&waiter.claim));
@@ -75,7 +75,7 @@ impl StateMachine {
         let upgrade = if has_waiters { self.tables.upgrade_of(token) } else { None };
         self.emit(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)).clone(), kind);
         if let Some(upgrade) = upgrade {
-            // The upgrade hangs on the grant, and is described by means of it.
+            // A pending upgrade ends with its grant. End it first, because its event is built from the grant.
             self.end_waiter(upgrade, reason, false);
         }
         if self.tables.locks().lock_at(slots.lock).has_blocked_waiters() {
@@ -94,7 +94,7 @@ impl StateMachine {
         grant
     }
 
-    /// Counts a grant that a request has lost. With the last one the request has ended.
+    /// Records that a request has lost one of its grants, and ends the request if that was the last one.
     pub(super) fn record_lost_grant(&mut self, slot: SlotId, reason: LossReason) {
         if let Some(first) = self.tables.decrement_live_grants(slot) {
             self.end_request(slot, reason, Some(first));

@@ -1,4 +1,4 @@
-//! Tries that are refused without a log entry (RULES.md, M23 and M24).
+//! Denies try-locks without a log entry (RULES.md, M23 and M24).
 
 use super::claim::requested_locks;
 use super::state::StateMachine;
@@ -6,17 +6,19 @@ use crate::tables::keys::LockKey;
 use crate::tables::occupancy::Occupancy;
 use crate::{Acquire, FencingToken, HOLDER_LIST_LEN_MAX, HeldOutcome, LeaseRequest, LogTime, Mode, Wait};
 
-/// How many holders are examined to find a lock held. If that is not enough, the log decides.
+/// The maximum number of holders examined per lock. If that is inconclusive, the request goes through the log.
 const HOLDERS_EXAMINED_MAX: usize = 1_024;
 
 impl StateMachine {
-    /// The answer to a try, if it can only be that the lock is held. Then it needs no log entry. This is true for the
-    /// first attempt of an unknown id, if holders that are not due by `clock` block the lock. The state must include
-    /// everything that was acknowledged before the try arrived, and `clock` must be the leader's clock since then.
-    /// None: the log decides.
+    /// Returns the outcome of a try-lock that is certain to find a lock held and so needs no log entry. This applies to
+    /// the first attempt of an unknown request id that is blocked by holders that are not due at `clock`. Returns
+    /// `None` if the request must go through the log.
+    ///
+    /// The state must include everything that was acknowledged before the try-lock arrived, and `clock` must have been
+    /// read from the leader's clock after that.
     #[must_use]
     pub fn precheck_try_lock(&self, acquire: &Acquire, clock: LogTime) -> Option<HeldOutcome> {
-        // The usual case.
+        // Fast path.
         if !acquire.locks.iter().any(|lock| self.tables.locks().contains(&acquire.namespace, &lock.name)) {
             return None;
         }
@@ -27,7 +29,7 @@ impl StateMachine {
             && self.covering_low_water_mark(acquire.request).is_none();
         let is_eligible = match acquire.lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => true,
-            // Otherwise the log has to refuse it.
+            // A request with an unusable session must be rejected through the log.
             LeaseRequest::Session { session } => self.tables.leases().get(&session).is_some_and(|lease| {
                 lease.session.is_some()
                     && **self.tables.namespace_of(lease) == *acquire.namespace
@@ -44,7 +46,7 @@ impl StateMachine {
             .then(|| self.describe_holders(acquire, &requested, HOLDER_LIST_LEN_MAX))
     }
 
-    /// Whether a lock blocks this mode even without all that is due by `clock`.
+    /// Returns whether the lock blocks `mode`, ignoring holders and lock delays that are due at `clock`.
     fn is_blocked_at(&self, key: &LockKey, mode: Mode, clock: LogTime) -> bool {
         let Some(lock) = self.tables.locks().get(key) else { return false };
         if lock.is_delayed() && self.tables.delays().get(key).is_some_and(|delay| delay.until >= clock) {

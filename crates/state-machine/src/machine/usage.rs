@@ -1,4 +1,4 @@
-//! Limits, and how much of them is used.
+//! Queries for limits and their current usage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,32 +7,33 @@ use super::state::StateMachine;
 use crate::{ClusterUsage, Limit, Limits, NamespaceUsage};
 
 impl StateMachine {
-    /// The limits that all namespaces share, except where they have their own.
+    /// Returns the limits that apply to all namespaces unless overridden.
     #[must_use]
     pub fn cluster_limits(&self) -> &Limits {
         &self.tables.header().limits
     }
 
-    /// Which limits are a namespace's own.
+    /// Returns the limits that `namespace` overrides.
     #[must_use]
     pub fn overridden_limits(&self, namespace: &str) -> Vec<Limit> {
         self.tables.limit_overrides_of(namespace).into_keys().collect()
     }
 
-    /// The limits of all namespaces that have some of their own.
+    /// Returns the limit overrides of all namespaces that have any.
     #[must_use]
     pub fn all_limit_overrides(&self) -> BTreeMap<String, BTreeMap<Limit, u64>> {
         let overrides_of = |namespace: &Arc<str>| (namespace.to_string(), self.tables.limit_overrides_of(namespace));
         self.tables.own_limits().keys().map(overrides_of).collect()
     }
 
-    /// No fencing token and no lease has this number yet, nor a higher one. Only tests and backups need it.
+    /// Returns a number greater than every fencing token and lease number issued so far. Used only by tests and
+    /// backups.
     #[must_use]
     pub fn highest_counter(&self) -> u64 {
         self.tables.header().next_token.max(self.tables.header().next_lease)
     }
 
-    /// What the cluster as a whole has room for. Nobody can change these limits.
+    /// Returns the usage of the fixed cluster-wide capacity limits.
     #[must_use]
     pub fn cluster_usage(&self) -> [ClusterUsage; 5] {
         let (tables, bounds) = (&self.tables, &self.bounds);
@@ -46,14 +47,14 @@ impl StateMachine {
         ]
     }
 
-    /// The leases of a namespace, with those that its waiters will make.
+    /// Returns the number of leases in a namespace, including those that its waiters will create.
     #[must_use]
     pub fn lease_count_in(&self, namespace: &str) -> u64 {
         self.tables.lease_count_in(namespace)
     }
 
-    /// Some hundred namespaces with leases. The parts count from 0, and after the last one comes None. So a reader can
-    /// go through a million namespaces, and others can use the tables in between.
+    /// Returns a chunk of a few hundred namespaces that have leases, or `None` past the last chunk. Chunks are numbered
+    /// from 0. This lets a reader scan a million namespaces while others access the state in between.
     #[must_use]
     pub fn namespaces_in_chunk(&self, chunk_index: usize) -> Option<Vec<NamespaceUsage>> {
         let usage = |(namespace, leases): (&Arc<str>, u64)| NamespaceUsage {

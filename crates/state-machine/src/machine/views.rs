@@ -1,4 +1,5 @@
-//! What readers see. Reading changes nothing, so what is due is held until an entry ends it.
+//! Read-only views of the state. Reads never expire anything, so a grant that is due appears held until an entry ends
+//! it.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -17,7 +18,6 @@ use crate::{
 };
 
 impl StateMachine {
-    /// How much there is in the tables.
     #[must_use]
     pub fn sizes(&self) -> TableSizes {
         let tables = &self.tables;
@@ -30,7 +30,7 @@ impl StateMachine {
         }
     }
 
-    /// The requests that wait, of some clients, with the attempt that counts.
+    /// Returns the queued requests of the clients that match `client_filter`, each with its latest attempt.
     #[must_use]
     pub fn waiting_requests_of(&self, client_filter: impl Fn(u64) -> bool) -> Vec<(RequestId, Attempt)> {
         let requests = self.tables.requests().iter_for_clients(client_filter);
@@ -40,20 +40,20 @@ impl StateMachine {
         waiting
     }
 
-    /// Limits in force for a namespace.
+    /// Returns the effective limits of a namespace.
     #[must_use]
     pub fn limits(&self, namespace: &str) -> Cow<'_, Limits> {
         self.tables.limits(namespace)
     }
 
-    /// One lock with all its holders and its whole queue. None: it has no holder, waiter, lock-delay or remembered
+    /// Returns a lock with all its holders and waiters, or `None` if it has no holder, waiter, lock delay or recorded
     /// loss.
     #[must_use]
     pub fn lock(&self, namespace: &str, name: &str) -> Option<LockView> {
         self.lock_truncated(namespace, name, usize::MAX)
     }
 
-    /// The same with at most `listed_max` holders and as many waiters.
+    /// Like `lock`, but lists at most `listed_max` holders and `listed_max` waiters.
     #[must_use]
     pub fn lock_truncated(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
         let key = LockKey::new(namespace, name);
@@ -62,7 +62,6 @@ impl StateMachine {
             .then(|| self.lock_view(&key, lock, listed_max))
     }
 
-    /// Who has a lock.
     #[must_use]
     pub fn holder_summary(&self, namespace: &str, name: &str) -> HolderSummary {
         let key = LockKey::new(namespace, name);
@@ -91,14 +90,13 @@ impl StateMachine {
         })
     }
 
-    /// The length of a lock's queue.
     #[must_use]
     pub fn waiter_count(&self, namespace: &str, name: &str) -> usize {
         self.tables.locks().get(&LockKey::new(namespace, name)).map_or(0, Lock::waiter_count)
     }
 
-    /// Locks with a holder, a waiter or a lock-delay whose name begins with `prefix`, after the name `after`, in name
-    /// order, each with at most [`LISTED_MAX`] holders and as many waiters.
+    /// Lists the locks that have a holder, waiter or lock delay and whose name starts with `prefix`, in name order
+    /// starting after `after`. Each view lists at most [`LISTED_MAX`] holders and as many waiters.
     #[must_use]
     pub fn locks(&self, namespace: &str, prefix: &str, after: Option<&str>, max: usize) -> Vec<LockView> {
         let first = LockKey::new(namespace, prefix);
@@ -114,26 +112,26 @@ impl StateMachine {
             .collect()
     }
 
-    /// Milliseconds of log time left of a lease.
+    /// Returns the remaining TTL of a lease, in ms of log time.
     #[must_use]
     pub fn lease_left_ms(&self, lease: LeaseId) -> Option<u64> {
         self.tables.leases().get(&lease).map(|lease| self.now().ms_until(lease.deadline))
     }
 
-    /// How often a lease was renewed, for [`crate::RenewSeen`]. Below [`crate::LEVEL_RENEWAL_COUNTS`], only the first one is
-    /// counted. 0 if there is no such lease.
+    /// Returns how many times a lease has been renewed, for [`crate::ConditionalRenew`], or 0 if the lease does not
+    /// exist. Below [`crate::LEVEL_RENEWAL_COUNTS`], only the first renewal is counted.
     #[must_use]
     pub fn renewal_count(&self, lease: LeaseId) -> u32 {
         self.tables.leases().get(&lease).map_or(0, |lease| lease.renewal_state.renewal_count())
     }
 
-    /// Why a lease or session ended, where remembered.
+    /// Returns the reason why a lease or session ended, if it is still recorded.
     #[must_use]
     pub fn lease_end_reason(&self, lease: LeaseId) -> Option<LossReason> {
         self.tables.lease_end_reason(lease, self.bounds.end_records_max)
     }
 
-    /// Whether a token is current.
+    /// Returns the status of a fencing token for the given lock.
     #[must_use]
     pub fn check_token(&self, namespace: &str, name: &str, token: FencingToken) -> TokenView {
         let lock = LockKey::new(namespace, name);
@@ -152,7 +150,7 @@ impl StateMachine {
         }
     }
 
-    /// One session; None when it is not open.
+    /// Returns a session, or `None` if it is not open.
     #[must_use]
     pub fn session(&self, session: LeaseId) -> Option<SessionView> {
         let lease = self.tables.leases().get(&session)?;
@@ -178,7 +176,7 @@ impl StateMachine {
         })
     }
 
-    /// Open sessions of a namespace, after the id `after`, in the order of their ids.
+    /// Lists the open sessions of a namespace in id order, starting after `after`.
     #[must_use]
     pub fn sessions(&self, namespace: &str, after: Option<LeaseId>, max: usize) -> Vec<SessionView> {
         let Some(found) = self.tables.namespace(namespace) else { return Vec::new() };
@@ -187,7 +185,7 @@ impl StateMachine {
         ids.filter_map(|session| self.session(*session)).collect()
     }
 
-    /// What became of a request. A request that was refused has had no effect, so it is unknown here.
+    /// Returns the status of a request. A rejected request had no effect, so it is reported as unknown.
     #[must_use]
     pub fn request(&self, request: RequestId) -> RequestView {
         let Some(record) = self.tables.requests().get(&request) else { return RequestView::Unknown };
@@ -205,7 +203,7 @@ impl StateMachine {
         }
     }
 
-    /// How many waiters are ahead of a request, if it waits.
+    /// Returns the number of waiters ahead of a request, or `None` if it is not queued.
     #[must_use]
     pub fn waiters_ahead_of(&self, request: RequestId) -> Option<u32> {
         let RequestState::Waiting { waiter, .. } = self.tables.requests().get(&request)?.state else { return None };
@@ -230,9 +228,9 @@ impl StateMachine {
         })
     }
 
-    /// Log time left of a lock-delay, in ms. 0 without one.
+    /// Returns the remaining lock delay in ms of log time, or 0 if there is none.
     pub(super) fn delay_left_ms(&self, lock: &LockKey) -> u64 {
-        // It still runs at its last moment.
+        // The deadline is inclusive.
         self.tables.delays().get(lock).map_or(0, |delay| self.now().ms_until(delay.until.plus_ms(1)))
     }
 
@@ -283,7 +281,7 @@ impl StateMachine {
             .collect()
     }
 
-    /// The position and the deadline of a waiter.
+    /// Returns the queue position and deadline of a waiter.
     pub(super) fn queue_outcome(&self, id: WaiterId) -> QueueOutcome {
         let Waiter { claim, deadline, .. } = self.tables.waiters().get(&id).expect("a waiting request has a waiter");
         let ahead = |requested: &RequestedLock| {

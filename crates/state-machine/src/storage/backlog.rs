@@ -1,11 +1,11 @@
-//! Changes that are kept in memory instead of being written to the checkpoint.
+//! Changes that are buffered in memory instead of being written to the checkpoint.
 //!
-//! The request ids of holds are random, so each needs a page of its own in sled, which is written and removed again a
-//! minute later. Under load that costs several times as much as applying the hold. A backlog avoids it: changes are
-//! packed in memory, and each snapshot merges them with the previous snapshot in one sequential pass.
+//! Holds have random request IDs, so each needs its own page in sled, which is written and then removed a minute later.
+//! Under load, that costs several times as much as applying the hold. The backlog avoids this cost: changes are packed
+//! in memory, and each snapshot merges them with the previous snapshot in one sequential pass.
 //!
-//! Meanwhile the checkpoint on disk stays complete, but is out of date. After a crash the node starts from it or from a
-//! newer snapshot, and applies the log (RULES.md, M68).
+//! Meanwhile, the checkpoint on disk stays complete but out of date. After a crash, the node starts from it or from a
+//! newer snapshot and replays the log (RULES.md, M68).
 
 use std::fmt;
 use std::fs::File;
@@ -18,11 +18,11 @@ use super::snapshot_format::assert_row_size;
 use super::{SnapshotError, removal};
 use crate::Changes;
 
-/// A backlog of this size needs a snapshot, unless the state is more than twice as large. It holds the changes of about
-/// 450,000 holds.
+/// Backlog size at which a snapshot is needed, unless the state is more than twice as large. This is enough for the
+/// changes of about 450,000 holds.
 const FULL_THRESHOLD_BYTES_MIN: usize = 64 << 20;
 
-/// The snapshot that the changes of a backlog are relative to. It stays readable if its file is removed.
+/// The snapshot that a backlog's changes are relative to. It stays readable if its file is removed.
 #[derive(Clone)]
 pub(super) struct BaseSnapshot {
     pub(super) path: PathBuf,
@@ -39,19 +39,19 @@ impl BaseSnapshot {
 #[derive(Default)]
 pub(super) struct Backlog {
     state: Mutex<BacklogState>,
-    /// Locked by the [`BacklogReadGuard`]. Readers would otherwise share the file offset of the base.
+    /// Held by the [`Reading`], because concurrent readers would share the file offset of the base snapshot.
     read_lock: Mutex<()>,
 }
 
 #[derive(Default)]
 struct BacklogState {
-    /// None: the changes are relative to the rows in the checkpoint.
+    /// `None` if the changes are relative to the rows in the checkpoint.
     base: Option<BaseSnapshot>,
     /// Oldest first.
     change_lists: Vec<PackedChanges>,
-    /// How many of the oldest lists are being read.
+    /// Number of lists, starting with the oldest, that are being read.
     lists_being_read: usize,
-    /// Size of the state after the newest changes.
+    /// Size of the state with all changes applied.
     stored_bytes: usize,
     /// Size of the list that the last compaction produced, or 0.
     compacted_bytes: usize,
@@ -72,7 +72,7 @@ impl Backlog {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the checkpoint is up to date.
+    /// Returns whether the checkpoint is up to date.
     pub(super) fn is_empty(&self) -> bool {
         let state = self.state();
         state.base.is_none() && state.change_lists.is_empty()
@@ -99,11 +99,11 @@ impl Backlog {
         }
     }
 
-    /// Drops superseded changes, unless a snapshot is being written. A lagging peer or a full disk can delay that for
-    /// minutes.
+    /// Drops superseded changes, unless a snapshot is being written. Compaction is needed because a lagging peer or a
+    /// full disk can delay the next snapshot for minutes.
     fn compact(&self) {
         let Ok(_exclusive) = self.read_lock.try_lock() else { return };
-        // Async threads lock the content, so it must not stay locked during the merge.
+        // Async runtime threads lock `state`, so the lock must not be held during the merge.
         let lists = self.state().change_lists.clone();
         let compacted = MergedChanges::new(&lists).pack();
         let mut state = self.state();
@@ -111,12 +111,12 @@ impl Backlog {
         state.change_lists.splice(..lists.len(), [compacted]);
     }
 
-    /// Drops all changes. There must be no [`BacklogReadGuard`].
+    /// Drops all changes. Must not be called while a [`Reading`] exists.
     pub(super) fn reset(&self, base: Option<BaseSnapshot>) {
         *self.state() = BacklogState { base, ..BacklogState::default() };
     }
 
-    /// Starts to read the changes so far. More can be pushed meanwhile.
+    /// Starts reading the changes pushed so far. More changes can be pushed during the read.
     pub(super) fn begin_read(&self) -> (BacklogReadGuard<'_>, Option<BaseSnapshot>, MergedChanges) {
         let exclusive = self.read_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
@@ -135,14 +135,14 @@ impl fmt::Debug for Backlog {
     }
 }
 
-/// A pass over the backlog. If it is dropped without [`Self::rebase`], the backlog keeps all changes.
+/// A read of the backlog in progress. If it is dropped without calling [`Self::rebase`], the backlog keeps all changes.
 pub(super) struct BacklogReadGuard<'a> {
     backlog: &'a Backlog,
     _exclusive: MutexGuard<'a, ()>,
 }
 
 impl BacklogReadGuard<'_> {
-    /// Drops the changes that were read, because `base` contains them. None stands for the checkpoint.
+    /// Drops the changes that were read, which `base` now contains. `None` means that the checkpoint contains them.
     pub(super) fn rebase(self, base: Option<BaseSnapshot>) {
         let mut state = self.backlog.state();
         let read = std::mem::take(&mut state.lists_being_read);

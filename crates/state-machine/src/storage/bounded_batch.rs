@@ -1,12 +1,12 @@
-//! Many changes of the checkpoint, a bounded batch at a time.
+//! Splits a large checkpoint update into batches of bounded size.
 
 use super::{CheckpointError, RowBatch, RowStore};
 
-/// Rows of one batch while the whole checkpoint is replaced, and their bytes.
+/// Row and byte limits for each batch while the whole checkpoint is being replaced.
 const REPLACE_BATCH_ROWS: usize = 1_000;
 const REPLACE_BATCH_BYTES: usize = 1 << 20;
 
-/// Changes that go in by batches of bounded size, in the order in which they are given.
+/// Applies changes in order, in batches of bounded size.
 pub(super) struct BoundedBatch<'a> {
     store: &'a dyn RowStore,
     batch: RowBatch,
@@ -20,7 +20,7 @@ impl<'a> BoundedBatch<'a> {
         Self::with_limits(store, REPLACE_BATCH_ROWS, REPLACE_BATCH_BYTES)
     }
 
-    /// One batch, whatever its size: it goes in as a whole, or not at all.
+    /// Creates a single unbounded batch, which is applied atomically.
     pub(super) fn atomic(store: &'a dyn RowStore) -> Self {
         Self::with_limits(store, usize::MAX, usize::MAX)
     }
@@ -29,7 +29,7 @@ impl<'a> BoundedBatch<'a> {
         Self { store, batch: RowBatch::default(), bytes: 0, rows_max, bytes_max }
     }
 
-    /// Inserts, or removes where there is nothing to insert.
+    /// Removes the row if `value` is `None`.
     pub(super) fn insert_or_remove(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), CheckpointError> {
         match value {
             Some(value) => self.insert(key, value),
@@ -54,7 +54,7 @@ impl<'a> BoundedBatch<'a> {
         if self.batch.len() < self.rows_max && self.bytes < self.bytes_max { Ok(()) } else { self.apply() }
     }
 
-    /// Applies what is left.
+    /// Applies the pending changes.
     pub(super) fn apply(&mut self) -> Result<(), CheckpointError> {
         self.bytes = 0;
         self.store.apply(std::mem::take(&mut self.batch))

@@ -1,13 +1,13 @@
-//! The last checkpoint of the tables, in sled.
+//! The latest checkpoint of the state, stored in sled.
 //!
-//! It is never the only copy: a node can rebuild it from its snapshot and its log. But a failed checkpoint takes its
-//! changed rows with it, and the next one would lack them. So a node that cannot write its checkpoint has to stop. A
-//! snapshot made from such a checkpoint would be wrong, and the log would be purged behind it.
+//! The checkpoint is never the only copy: a node can rebuild it from its snapshot and log. However, a failed write
+//! loses its changed rows, and the next checkpoint would not include them. A snapshot built from that checkpoint would
+//! be wrong, and the log would then be purged. A node that cannot write its checkpoint must therefore stop.
 //!
-//! A write of more than [`ATOMIC_WRITE_ROWS_MAX`] rows is cut into small batches. sled takes 10 to 14 µs for each row or page,
-//! and some 5 KB of memory until the batch is done: 2.0 GB for batches of 300,000 rows, 0.4 GB for batches of 3,000.
-//! After a crash between two batches there is no checkpoint, and the node begins with its snapshot, or with nothing,
-//! and its log. The log is purged only behind snapshots.
+//! A write of more than [`WRITE_ROWS_MAX`] rows is split into small batches. sled needs 10 to 14 µs per row or page,
+//! and about 5 KB of memory until the batch completes: 2.0 GB for batches of 300,000 rows, 0.4 GB for batches of 3,000.
+//! A crash between two batches leaves no checkpoint, so the node loads its snapshot, if any, and replays its log. Log
+//! entries are purged only once a snapshot covers them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,21 +26,21 @@ use super::snapshot_format::{StoredSnapshotHeader, assert_row_size};
 use super::{CheckpointError, RowScan, RowStore, SnapshotError, SnapshotFile};
 use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHeader, StateMachine, codec, decode_header};
 
-/// The most rows of one batch.
+/// Maximum number of rows that are written atomically.
 pub(super) const ATOMIC_WRITE_ROWS_MAX: usize = 50_000;
-/// Version of what this module puts into sled.
+/// Format version of the data in sled.
 const VERSION: u8 = 3;
-// There is one tree. Its keys begin with ROW for rows and pages. The keys that only this module uses sort before them.
+// All data is in one tree. Keys of rows and pages start with `ROW`, and this module's metadata keys sort before them.
 const ROW_PREFIX: u8 = b'r';
 const KEY_VERSION: &[u8] = b"m/version";
-/// Exists while the whole content is replaced, or while very many rows are written. The rows beside it are then neither
-/// the old state nor the new one.
+/// Present while the checkpoint is being replaced, or while a write is split into batches. The stored rows are then a
+/// mix of the old and the new state.
 const KEY_REPLACING: &[u8] = b"m/replacing";
-/// The newest event, and the last applied entry of the rows that it was written with. Builds that do not know this
-/// write other rows beside it, so it counts only for that entry.
+/// The revision of the newest event, and the last applied entry at the time it was written. Older builds update the
+/// rows without updating this key, so the value is valid only for that entry.
 const KEY_NEWEST_EVENT: &[u8] = b"m/newest-event";
 
-/// Handle to the sled folder. Cheap to clone.
+/// A handle to the checkpoint's sled directory. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Checkpoint {
     inner: Arc<Inner>,
@@ -57,13 +57,13 @@ struct Inner {
 }
 
 impl Checkpoint {
-    /// Opens the folder, or makes it. If the error is [discardable](CheckpointError::is_discardable), the caller then
-    /// calls [`Self::discard`]. Never panics.
+    /// Opens or creates the checkpoint in `dir`. If the error is [discardable](CheckpointError::is_discardable), the
+    /// caller should call [`Self::discard`]. Never panics.
     pub fn open(dir: &Path) -> Result<Self, CheckpointError> {
         Self::with_store(Box::new(SledStore::open(dir)?), dir)
     }
 
-    /// The same on another store of rows. Errors name `dir`.
+    /// Like `open`, but uses the given row store. `dir` appears only in errors and logs.
     pub fn with_store(store: Box<dyn RowStore>, dir: &Path) -> Result<Self, CheckpointError> {
         let _marker = store.create_open_marker()?;
         if store.is_empty()? {
@@ -92,19 +92,20 @@ impl Checkpoint {
         })
     }
 
-    /// Removes a folder that cannot be used, and the mark beside it. All handles to it should be gone.
+    /// Removes an unusable checkpoint directory and its open marker. All handles to it should have been dropped.
     pub fn discard(dir: &Path) -> std::io::Result<()> {
         SledStore::discard(dir)
     }
 
-    /// Lets the folder be opened again after a process [ended](CheckpointError::Interrupted) while it opened it.
+    /// Allows the directory to be opened again after a process [exited](CheckpointError::Interrupted) while opening it.
     pub fn remove_open_marker(dir: &Path) -> std::io::Result<()> {
         SledStore::remove_open_marker(dir)
     }
 
-    /// The state of the last checkpoint, with its hash checked. None: there is none, or its replacement was
-    /// interrupted. Then a state that is not empty has to come in by [`Self::install`] or [`Self::replace`] before any
-    /// [`Self::write`].
+    /// Loads the state and verifies its hash.
+    ///
+    /// Returns `None` if there is no checkpoint or its replacement was interrupted. In that case, a non-empty state
+    /// must be stored with [`Self::install`] or [`Self::replace`] before any [`Self::write`].
     pub fn load(&self) -> Result<Option<StateMachine>, CheckpointError> {
         let _marker = self.inner.store.create_open_marker()?;
         if self.is_replacing() {
@@ -115,7 +116,8 @@ impl Checkpoint {
             return Ok(None);
         }
         let mut state = self.load_state()?;
-        // What cannot be read is of another build. Without it, watches resume from fewer revisions.
+        // A value that cannot be decoded was written by another build. Ignoring it only narrows the range of revisions
+        // from which watches can resume.
         let hint = self.inner.store.get(KEY_NEWEST_EVENT)?;
         let hint = hint.and_then(|hint| codec::decode::<(EntryId, Revision)>(&hint).ok());
         if let Some((_, newest)) = hint.filter(|(applied, _)| Some(*applied) == state.applied()) {
@@ -124,8 +126,8 @@ impl Checkpoint {
         Ok(Some(state))
     }
 
-    /// What the header row says. The other rows are not read, because this build may not know their format. None
-    /// whenever [`Self::load`] has none.
+    /// Reads only the header row, because this build may not support the format of the others. Returns `None` in the
+    /// same cases as [`Self::load`].
     pub fn header(&self) -> Result<Option<StateHeader>, CheckpointError> {
         let _marker = self.inner.store.create_open_marker()?;
         self.read_header()
@@ -140,18 +142,19 @@ impl Checkpoint {
         decode_header(&row).map(Some).map_err(undecodable)
     }
 
-    /// Writes changed rows, which must be in key order. Waits while a snapshot holds the checkpoint. If there is a
-    /// backlog, the rows are appended to it instead.
+    /// Writes changed rows, which must be in key order. Blocks while a snapshot has the checkpoint pinned. If there is
+    /// a backlog, appends the rows to it instead.
     ///
-    /// Up to 50,000 rows are written atomically. More rows go in by small batches, and a crash between them leaves no
-    /// checkpoint.
+    /// Up to 50,000 rows are written atomically. Larger writes are split into small batches, and a crash between them
+    /// leaves no checkpoint.
     ///
-    /// A kill can lose the last batches, but no part of one. This batch can be among them although the function has
-    /// returned, because small batches wait for each other, and sled buffers the last one. What was written before the last
-    /// [`Self::flush`], [`Self::replace`] or [`Self::install`] stays. A power cut can lose all that was written since.
+    /// If the process is killed, the most recent batches can be lost, but never in part. That includes this batch even
+    /// after the call has returned, because small batches are coalesced and sled buffers the last one. Data written
+    /// before the last [`Self::flush`], [`Self::replace`] or [`Self::install`] is durable. A power failure can lose
+    /// everything written since then.
     ///
     /// # Panics
-    /// When a key or a value exceeds what a snapshot can hold.
+    /// Panics if a key or value is too large for a snapshot.
     pub fn write(&self, changes: Changes) -> Result<(), CheckpointError> {
         if self.has_backlog() {
             self.defer(changes);
@@ -173,7 +176,7 @@ impl Checkpoint {
         for row in changes.rows {
             assert_row_size(&row.key, row.value.as_deref().unwrap_or_default());
             let position = Page::locate(&row.key);
-            // The rows of a page follow each other, because rows come in key order.
+            // Rows arrive in key order, so the rows of a page are consecutive.
             if let Some((key, page)) =
                 current_page.take_if(|(key, _)| position.as_ref().is_none_or(|position| *key != position.0))
             {
@@ -200,11 +203,11 @@ impl Checkpoint {
         self.inner.store.compact(changes.stored_bytes)
     }
 
-    /// Appends changed rows to the backlog in memory. Snapshots include them, but the checkpoint on disk stays as it is
-    /// until [`Self::flush_backlog`]. Does not wait for a hold, and must not run concurrently with another change.
+    /// Appends changed rows to the in-memory backlog. Snapshots include them, but the checkpoint on disk is not updated
+    /// until [`Self::catch_up`]. Does not wait for pins, and must not run concurrently with another update.
     ///
     /// # Panics
-    /// When the rows are not in key order, or too large for a snapshot.
+    /// Panics if the rows are not in key order or are too large for a snapshot.
     pub fn defer(&self, changes: Changes) {
         self.inner.backlog.push(changes);
     }
@@ -217,20 +220,20 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// Whether the checkpoint on disk is out of date, because changes or a snapshot were deferred.
+    /// Returns whether the checkpoint on disk is out of date because changes or a snapshot were deferred.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         !self.inner.backlog.is_empty()
     }
 
-    /// Whether the backlog is so large that the caller should write a snapshot, which frees its memory.
+    /// Returns whether the backlog is large enough that the caller should write a snapshot to free its memory.
     #[must_use]
     pub fn is_backlog_full(&self) -> bool {
         self.inner.backlog.is_full()
     }
 
     /// Writes the backlog to the checkpoint. This reads the whole state, and a crash has the same effect as in
-    /// [`Self::replace`]. After an error the backlog is unchanged.
+    /// [`Self::replace`]. On error, the backlog is unchanged.
     pub fn flush_backlog(&self) -> Result<(), SnapshotError> {
         let _guard = self.inner.gate.write();
         if self.has_backlog() {
@@ -245,7 +248,7 @@ impl Checkpoint {
         &self.inner.backlog
     }
 
-    /// A page as it is now. Empty if there is none.
+    /// Returns an empty page if none is stored under `key`.
     fn read_page(&self, key: &[u8]) -> Result<Page, CheckpointError> {
         let Some(bytes) = self.inner.store.get(&row_key(key))? else { return Ok(Page::default()) };
         Page::decode(&bytes).ok_or_else(|| self.invalid_page_error(key))
@@ -255,7 +258,7 @@ impl Checkpoint {
         self.restore_error(RestoreError::Inconsistent(format!("the value at {key:02x?} is not a page of rows")))
     }
 
-    /// From here on, and until [`Self::end_replacing`], a crash leaves no checkpoint.
+    /// Sets the replacement marker. Until [`Self::end_replacing`], a crash leaves no checkpoint.
     fn begin_replacing(&self) -> Result<(), CheckpointError> {
         let store = &*self.inner.store;
         failpoint!("checkpoint::replace::before").map_err(|e| io_error(&self.inner.dir, e))?;
@@ -274,11 +277,11 @@ impl Checkpoint {
         failpoint!("checkpoint::replace::after").map_err(|e| io_error(&self.inner.dir, e))
     }
 
-    /// Replaces everything by these rows, which must be in key order. After a crash there is the old checkpoint, the
-    /// new one or none. [`Self::install`] needs no copy of the rows, so prefer it if there is a snapshot file.
+    /// Replaces the checkpoint with `rows`, which must be in key order. A crash leaves the old checkpoint, the new one,
+    /// or none. If there is a snapshot file, prefer [`Self::install`], which needs no copy of the rows.
     ///
     /// # Panics
-    /// When the rows are not in key order, or too large for a snapshot.
+    /// Panics if the rows are not in key order or are too large for a snapshot.
     pub fn replace<I>(&self, rows: I) -> Result<(), CheckpointError>
     where
         I: IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
@@ -286,40 +289,39 @@ impl Checkpoint {
         self.replace_all(rows.into_iter().map(Ok::<_, CheckpointError>))
     }
 
-    /// Makes durable what was written so far.
+    /// Makes all previous writes durable.
     pub fn flush(&self) -> Result<(), CheckpointError> {
         self.inner.store.flush()
     }
 
-    /// Keeps the checkpoint as it is until the returned value is dropped. Writers wait for that. Waits for a writer at
-    /// work.
+    /// Blocks writes to the checkpoint until the returned guard is dropped. Waits for a write in progress to finish.
     #[must_use]
     pub fn pin(&self) -> CheckpointPin {
         self.inner.gate.pin();
         CheckpointPin { checkpoint: self.clone() }
     }
 
-    /// Whether a snapshot holds the checkpoint.
     #[must_use]
     pub fn is_pinned(&self) -> bool {
         self.inner.gate.is_pinned()
     }
 
-    /// Whether a hold exceeds a bound: more than [`super::PIN_CHANGED_ROWS_MAX`] rows changed since the last
-    /// checkpoint, or a checkpoint waiting for more than [`super::PIN_MS_MAX`]. The applier then slows down: between
-    /// entries it waits in [`Self::wait_until_unpinned`].
+    /// Returns whether the checkpoint is pinned and either more than [`super::HOLD_CHANGED_ROWS_MAX`] rows have changed
+    /// since the last checkpoint, or a write has waited longer than [`super::HOLD_MS_MAX`]. The applier then throttles
+    /// itself by calling [`Self::wait_released`] between entries.
     #[must_use]
     pub fn is_pin_limit_exceeded(&self, changed_rows: usize) -> bool {
         self.inner.gate.is_pin_limit_exceeded(changed_rows)
     }
 
-    /// Waits until the checkpoint is no longer held. False if that took longer than `timeout`.
+    /// Waits until the checkpoint is no longer pinned. Returns false on timeout.
     #[must_use]
     pub fn wait_until_unpinned(&self, timeout: Duration) -> bool {
         self.inner.gate.wait_until_unpinned(timeout)
     }
 
-    /// Whether a replacement, or a write of very many rows, was begun and not finished. Then only a replacement helps.
+    /// Returns whether a replacement or a split write was started but not finished. Only a full replacement recovers
+    /// from that.
     #[must_use]
     pub fn is_replacing(&self) -> bool {
         self.inner.replacing.load(Ordering::Acquire)
@@ -351,7 +353,7 @@ impl Checkpoint {
         })
     }
 
-    /// Makes the content equal to `rows`, and drops the backlog.
+    /// Replaces all rows with `rows` and drops the backlog.
     pub(super) fn replace_all<I, E>(&self, rows: I) -> Result<(), E>
     where
         I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
@@ -363,8 +365,8 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// The caller must be the gate's writer. Equal rows are not written again: a follower that fell behind has most rows
-    /// of the snapshot that it gets.
+    /// Replaces all rows. The caller must hold the gate's write guard. Unchanged rows are skipped, because a lagging
+    /// follower already has most rows of the snapshot it receives.
     fn overwrite<I, E>(&self, rows: I) -> Result<(), E>
     where
         I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
@@ -408,14 +410,14 @@ impl Checkpoint {
     }
 }
 
-/// Keeps the checkpoint as it is: see [`Checkpoint::hold`].
+/// Blocks writes to the checkpoint until dropped. See [`Checkpoint::hold`].
 #[derive(Debug)]
 pub struct CheckpointPin {
     checkpoint: Checkpoint,
 }
 
 impl CheckpointPin {
-    /// The head of a snapshot of this checkpoint. None: there is nothing to make one from.
+    /// Returns the header for a snapshot of this checkpoint, or `None` if there is nothing to snapshot.
     pub(super) fn header(&self) -> Result<Option<StoredSnapshotHeader>, CheckpointError> {
         Ok(self.checkpoint.read_header()?.map(StoredSnapshotHeader::from).filter(|header| header.last_entry.is_some()))
     }
@@ -431,11 +433,11 @@ impl Drop for CheckpointPin {
     }
 }
 
-/// Rows of the tables in key order.
+/// Iterator over the checkpoint's rows in key order.
 pub(super) struct CheckpointRows<'a> {
     checkpoint: &'a Checkpoint,
     scan: RowScan<'a>,
-    /// What is left of the page that was read last.
+    /// Remaining rows of the most recently read page.
     page_rows: std::vec::IntoIter<(Vec<u8>, Vec<u8>)>,
 }
 

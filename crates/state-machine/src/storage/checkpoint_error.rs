@@ -1,71 +1,40 @@
-//! What can be wrong with a checkpoint.
+//! Checkpoint errors.
 
 use std::path::PathBuf;
 
 use crate::RestoreError;
 
-/// Why a checkpoint cannot be used or written.
+/// An error from opening, reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
-    /// sled does not open the folder, or fails.
+    /// sled failed to open the directory or to complete an operation.
     #[error("checkpoint {path}: {source}")]
-    Sled {
-        /// Folder of the checkpoint.
-        path: PathBuf,
-        /// What sled says.
-        source: sled::Error,
-    },
-    /// sled panicked, which it does on some damage.
+    Sled { path: PathBuf, source: sled::Error },
+    /// sled panicked, as it does on some kinds of corruption.
     #[error("checkpoint {path}: sled panicked: {message}")]
-    Panicked {
-        /// Folder of the checkpoint.
-        path: PathBuf,
-        /// What it said.
-        message: String,
-    },
-    /// An earlier process ended while it read the folder, and the folder may be the cause.
+    Panicked { path: PathBuf, message: String },
+    /// A previous process exited while reading the directory, possibly because the directory is corrupt.
     #[error("checkpoint {path}: a previous process exited while opening it")]
-    Interrupted {
-        /// Folder of the checkpoint.
-        path: PathBuf,
-    },
-    /// Another process has it open. This is no damage, so nothing may be removed.
+    Interrupted { path: PathBuf },
+    /// Another process has the checkpoint open. It is not corrupt and must not be removed.
     #[error(
         "checkpoint {path} is in use by another process. Stop that process, or give this node its own data directory"
     )]
-    InUse {
-        /// Folder of the checkpoint.
-        path: PathBuf,
-    },
-    /// A replacement was begun and not finished. Only [`Checkpoint::replace`](super::Checkpoint::replace) or
-    /// [`Checkpoint::install`](super::Checkpoint::install) helps.
+    InUse { path: PathBuf },
+    /// A replacement was started but not finished. Recover with [`Checkpoint::replace`](super::Checkpoint::replace) or
+    /// [`Checkpoint::install`](super::Checkpoint::install).
     #[error("checkpoint {path} cannot be updated: its replacement is incomplete")]
-    Replacing {
-        /// Folder of the checkpoint.
-        path: PathBuf,
-    },
-    /// The rows are there, but do not make a state machine (hash, decoding, contradiction).
+    Replacing { path: PathBuf },
+    /// The rows are not a valid state: they cannot be decoded, do not match the hash, or are inconsistent.
     #[error("checkpoint {path}: {source}")]
-    Restore {
-        /// Folder of the checkpoint.
-        path: PathBuf,
-        /// What is wrong.
-        source: RestoreError,
-    },
-    /// Another format version wrote the folder.
+    Restore { path: PathBuf, source: RestoreError },
+    /// The checkpoint has an unsupported format version.
     #[error("checkpoint {path} has format version {found}, but this build supports only version {supported}")]
-    Version {
-        /// Folder of the checkpoint.
-        path: PathBuf,
-        /// Version on disk.
-        found: u8,
-        /// Version of this build.
-        supported: u8,
-    },
+    Version { path: PathBuf, found: u8, supported: u8 },
 }
 
 impl CheckpointError {
-    /// The error of the file system behind this one, if there is one.
+    /// Returns the underlying I/O error, if any.
     #[must_use]
     pub fn as_io_error(&self) -> Option<&std::io::Error> {
         match self {
@@ -74,8 +43,8 @@ impl CheckpointError {
         }
     }
 
-    /// Whether to [discard](super::Checkpoint::discard) the checkpoint and rebuild it from snapshot and log. Otherwise
-    /// nothing is wrong in the folder.
+    /// Returns whether the caller should [discard](super::Checkpoint::discard) the checkpoint and rebuild it from the
+    /// snapshot and log. Other errors do not indicate corruption.
     #[must_use]
     pub fn is_discardable(&self) -> bool {
         match self {

@@ -1,8 +1,8 @@
-//! Puts a folder that was written anew in the place of the old one.
+//! Replaces the sled directory with a compacted copy.
 //!
-//! The new one is written beside it, and is complete and durable before the old one goes. sled knows files by their
-//! path, so neither may be open meanwhile. After a crash there is the old folder or the new one, and [`finish`] removes
-//! what is left of the other.
+//! The copy is written next to the old directory, and is complete and durable before the old one is removed. sled
+//! refers to files by path, so neither directory may be open during the swap. A crash leaves either the old or the new
+//! directory, and [`finish`] removes the remains of the other.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use super::files::{ignore_not_found, sync_dir, sync_parent, with_suffix};
 use super::removal;
 use super::temporary_file::remove_if_exists;
 
-/// The file of a folder that sled keeps nearly everything in.
+/// The file in which sled stores almost all of its data.
 pub(super) const DB_FILE: &str = "db";
 
-/// Where the new folder is written.
+/// Returns the path where the compacted copy is written.
 pub(super) fn new_dir(dir: &Path) -> PathBuf {
     with_suffix(dir, ".new")
 }
@@ -25,7 +25,7 @@ fn old_dir(dir: &Path) -> PathBuf {
     with_suffix(dir, ".old")
 }
 
-/// Puts the new folder in the place of `dir`.
+/// Replaces `dir` with the compacted copy.
 pub(super) fn swap(dir: &Path) -> io::Result<()> {
     let new = new_dir(dir);
     sync_dir(&new)?;
@@ -38,7 +38,7 @@ pub(super) fn swap(dir: &Path) -> io::Result<()> {
     failpoint!("checkpoint::swap::after")
 }
 
-/// Finishes a swap that a crash cut off, and removes what it left.
+/// Completes a swap that was interrupted by a crash, and removes leftover directories.
 pub(super) fn finish_swap(dir: &Path) -> io::Result<()> {
     let new = new_dir(dir);
     if new.exists() && !dir.exists() {
@@ -49,7 +49,7 @@ pub(super) fn finish_swap(dir: &Path) -> io::Result<()> {
     remove_sled_dir(&old_dir(dir))
 }
 
-/// Removes a folder of sled if it is there.
+/// Removes a sled directory if it exists.
 pub(super) fn remove_sled_dir(dir: &Path) -> io::Result<()> {
     removal::remove(&dir.join(DB_FILE))?;
     remove_if_exists(&open_marker_path(dir))?;

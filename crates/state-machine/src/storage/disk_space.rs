@@ -1,27 +1,26 @@
-//! Leaves room on the disk for the Raft log.
+//! Reserves disk space for the Raft log.
 //!
-//! A snapshot can wait, but a node ends if its log cannot be written. openraft also ends a node whose snapshot fails.
-//! All nodes write their snapshots at about the same entry. So a disk with too little room for a second copy of the
-//! tables would end all of them.
+//! A snapshot can be postponed, but a node exits if it cannot write its log. openraft also stops a node whose snapshot
+//! fails. All nodes snapshot at about the same entry, so disks with too little space for a second copy of the state
+//! would stop the whole cluster.
 //!
-//! Therefore a snapshot gives up before it takes the room that the log needs until it is complete, and is tried again.
-//! That is an eighth of what the snapshot has so far, at most 32 MiB.
+//! A snapshot is therefore aborted, and retried later, before it uses the space that the log needs in the meantime. The
+//! reserve is one eighth of the snapshot's current size, up to 32 MiB.
 
 use std::fs::File;
 use std::io;
 
 use rustix::fs::{StatVfs, fstatvfs};
 
-/// The most that is kept free.
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
-/// A small disk keeps only this part of its size free.
+/// Caps the reserve at this fraction of the disk size.
 const RESERVE_DISK_DIVISOR: u64 = 16;
-/// Beside a small snapshot, only this part of its size is kept free. It is soon complete, and then the log behind it is
-/// purged.
+/// Caps the reserve at this fraction of the snapshot size. A small snapshot completes quickly, and the log that it
+/// covers is then purged.
 const RESERVE_FILE_DIVISOR: u64 = 8;
 
-/// Fails with [`io::ErrorKind::StorageFull`] if too little of the disk is free. `written` is the size of the file so
-/// far.
+/// Fails with [`io::ErrorKind::StorageFull`] if free space is below the reserve. `written` is the current size of the
+/// file.
 pub(super) fn check_reserve(file: &File, written: u64) -> io::Result<()> {
     match fstatvfs(file) {
         Ok(disk)
@@ -34,14 +33,14 @@ pub(super) fn check_reserve(file: &File, written: u64) -> io::Result<()> {
             let problem = "the remaining disk space is reserved for the Raft log";
             Err(io::Error::new(io::ErrorKind::StorageFull, problem))
         }
-        // Some file systems do not tell.
+        // Some file systems do not report free space.
         _ => Ok(()),
     }
 }
 
-/// Whether a copy of about so many bytes can lie beside this file, and the Raft log still has its room.
+/// Returns whether the file's disk has space for a copy of about `bytes` bytes plus the Raft log's reserve.
 pub(super) fn has_space_for_copy(file: &File, bytes: u64) -> bool {
-    // Some file systems do not tell.
+    // Some file systems do not report free space.
     let free = |disk: StatVfs| {
         disk.f_blocks == 0 || disk.f_bavail.saturating_mul(disk.f_frsize) >= 2 * bytes + RESERVE_BYTES_MAX
     };

@@ -1,4 +1,4 @@
-//! File access of a node: the one place where files are made durable.
+//! Durable file operations shared by all of a node's storage code.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -7,54 +7,33 @@ use std::path::{Path, PathBuf};
 
 use leasehold_failpoints::failpoint;
 
-/// Greatest payload of a record file, in bytes.
+/// Maximum payload size of a record file, in bytes.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// Why a record file cannot be read or written.
+/// An error from reading or writing a record file.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// The file system.
     #[error("file {path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What it says.
-        source: io::Error,
-    },
-    /// Another program's file, or another file of ours.
+    Io { path: PathBuf, source: io::Error },
+    /// The file belongs to another program, or is a different kind of Leasehold file.
     #[error(
         "file {path} does not have the header that Leasehold expects. If this is the right data directory, move the \
          file aside: the node will then report what is missing"
     )]
-    BadMagic {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Another format version wrote it.
+    BadMagic { path: PathBuf },
+    /// The file has an unsupported format version.
     #[error(
         "file {path} has format version {found}, but this build supports only version {supported}: run the \
          Leasehold release that wrote it"
     )]
-    Version {
-        /// The file.
-        path: PathBuf,
-        /// Version in the file.
-        found: u8,
-        /// Version of this build.
-        supported: u8,
-    },
-    /// Cut short, too long, or altered.
+    Version { path: PathBuf, found: u8, supported: u8 },
+    /// The file is truncated, too long, or fails its checksum.
     #[error("file {path} is corrupt: {problem}")]
-    Corrupt {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        problem: String,
-    },
+    Corrupt { path: PathBuf, problem: String },
 }
 
-/// Writes a whole small file so that after a crash either the old or the new content is there: temporary name,
-/// fsync, rename, fsync of the directory.
+/// Writes a small file so that a crash leaves either the old or the new content: writes a temporary file, fsyncs it,
+/// renames it, and fsyncs the directory.
 pub fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = with_suffix(path, ".tmp");
     failpoint!("record::create::before")?;
@@ -89,7 +68,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     failpoint!("folder::sync::after")
 }
 
-/// Turns a "not found" error into None.
+/// Converts a "not found" error to `None`.
 pub(super) fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -97,21 +76,21 @@ pub(super) fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>
     }
 }
 
-/// Appends to the last component of `path`, extension included, so that two files never share a temporary name.
+/// Appends `suffix` to the file name, keeping the extension, so that two files never share a temporary name.
 pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(path.as_os_str());
     name.push(suffix);
     PathBuf::from(name)
 }
 
-// A record: magic (8), version (1), payload length (u32 little endian), CRC-32 of all that and of the payload (u32),
-// payload.
+// Record layout: magic (8 bytes), version (1), payload length (little-endian u32), CRC-32 of those fields and the
+// payload (u32), payload.
 const RECORD_HEADER_BYTES: usize = 8 + 1 + 4 + 4;
 
-/// Writes a small file of one payload that [`read_record`] can tell from any other file, atomically.
+/// Atomically writes a small file with a header that lets [`read_record`] distinguish it from any other file.
 ///
 /// # Panics
-/// When the payload exceeds [`RECORD_BYTES_MAX`].
+/// Panics if the payload exceeds [`RECORD_BYTES_MAX`].
 pub fn write_record(path: &Path, magic: [u8; 8], version: u8, payload: &[u8]) -> Result<(), RecordError> {
     assert!(payload.len() <= RECORD_BYTES_MAX, "a record of {} bytes exceeds {RECORD_BYTES_MAX}", payload.len());
     let mut content = Vec::with_capacity(RECORD_HEADER_BYTES + payload.len());
@@ -124,7 +103,7 @@ pub fn write_record(path: &Path, magic: [u8; 8], version: u8, payload: &[u8]) ->
     write_atomically(path, &content).map_err(|source| RecordError::Io { path: path.to_owned(), source })
 }
 
-/// Reads what [`write_record`] wrote; None when there is no such file.
+/// Reads a file written by [`write_record`]. Returns `None` if the file does not exist.
 pub fn read_record(path: &Path, magic: [u8; 8], version: u8) -> Result<Option<Vec<u8>>, RecordError> {
     let io_error = |source| RecordError::Io { path: path.to_owned(), source };
     let corrupt = |problem: String| RecordError::Corrupt { path: path.to_owned(), problem };

@@ -1,15 +1,15 @@
-//! Access to the checkpoint: by any number of holds, or by one writer.
+//! A readers-writer lock for the checkpoint: any number of pins, or one writer.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// With so many changed rows since the last checkpoint, a hold slows down the appliers. The rows are kept in memory,
+/// Number of rows changed since the last checkpoint above which a pin throttles the applier. These rows stay in memory,
 /// and the next checkpoint has to write all of them.
 pub const PIN_CHANGED_ROWS_MAX: usize = 100_000;
-/// When a checkpoint has waited so long for a hold, in ms, the hold slows down the appliers.
+/// How long a checkpoint write may wait for a pin before the applier is throttled, in milliseconds.
 pub const PIN_MS_MAX: u64 = 10_000;
 
-/// A condition for writers and holds. It guards no data of its own, because sled does that.
+/// Coordinates writers and pins. It protects no data itself, because sled has its own synchronization.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     state: Mutex<GateState>,
@@ -20,19 +20,18 @@ pub(super) struct Gate {
 struct GateState {
     pins: usize,
     writing: bool,
-    /// A writer has waited for longer than [`PIN_MS_MAX`].
+    /// Whether a writer has waited longer than [`HOLD_MS_MAX`].
     writer_overdue: bool,
 }
 
 impl Gate {
-    /// Enters as a hold: waits for a writer at work, never for other holds. Pair with [`Self::release`].
+    /// Adds a pin. Waits for an active writer, but never for other pins. Must be paired with [`Self::release`].
     pub(super) fn pin(&self) {
         let state = self.state();
         let mut state = self.changed.wait_while(state, |state| state.writing).unwrap_or_else(PoisonError::into_inner);
         state.pins += 1;
     }
 
-    /// Ends a hold.
     pub(super) fn unpin(&self) {
         let mut state = self.state();
         assert!(state.pins > 0, "a hold is released once");
@@ -43,7 +42,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// Enters as the writer: waits for holds and for another writer.
+    /// Acquires write access, waiting for all pins and any other writer.
     pub(super) fn write(&self) -> GateWriteGuard<'_> {
         let is_blocked = |state: &mut GateState| state.writing || state.pins > 0;
         let (mut state, timeout) = self
@@ -58,18 +57,17 @@ impl Gate {
         GateWriteGuard { gate: self }
     }
 
-    /// Whether there is a hold.
     pub(super) fn is_pinned(&self) -> bool {
         self.state().pins > 0
     }
 
-    /// Whether there is a hold that exceeds one of its two bounds.
+    /// Returns whether the gate is pinned and the row limit or the time limit is exceeded.
     pub(super) fn is_pin_limit_exceeded(&self, changed_rows: usize) -> bool {
         let state = self.state();
         state.pins > 0 && (state.writer_overdue || changed_rows > PIN_CHANGED_ROWS_MAX)
     }
 
-    /// Waits until there is no hold. False if that took longer than `timeout`.
+    /// Waits until there are no pins. Returns false on timeout.
     pub(super) fn wait_until_unpinned(&self, timeout: Duration) -> bool {
         let (state, _) = self
             .changed
@@ -83,7 +81,7 @@ impl Gate {
     }
 }
 
-/// The one writer, until dropped.
+/// Exclusive write access, released on drop.
 #[derive(Debug)]
 pub(super) struct GateWriteGuard<'a> {
     gate: &'a Gate,

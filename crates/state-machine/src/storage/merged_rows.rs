@@ -16,7 +16,7 @@ pub(super) struct MergedRows<'a> {
     checkpoint: &'a Checkpoint,
     source: Source<'a>,
     changes: MergedChanges,
-    /// The next row of the source. None after its last row.
+    /// The next row of the source, or `None` once the source is exhausted.
     next_row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -74,7 +74,7 @@ impl<'a> MergedRows<'a> {
         }
     }
 
-    /// The remaining rows. The caller must stop at the first error.
+    /// Iterates over the remaining rows. The caller must stop at the first error.
     pub(super) fn into_rows(mut self) -> impl Iterator<Item = RowResult> {
         std::iter::from_fn(move || {
             let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -82,7 +82,7 @@ impl<'a> MergedRows<'a> {
         })
     }
 
-    /// The error for rows that are not a valid state. It names the base.
+    /// Builds the error for rows that are not a valid state, attributing it to the base.
     pub(super) fn invalid_state_error(&self, error: RestoreError) -> SnapshotError {
         match &self.source {
             Source::Checkpoint(_) => self.checkpoint.restore_error(error).into(),

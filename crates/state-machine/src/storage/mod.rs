@@ -1,7 +1,7 @@
-//! What the tables keep on disk: the checkpoint in sled, and snapshot files.
+//! On-disk storage of the state: the sled checkpoint and snapshot files.
 //!
-//! All functions here block, so call them outside of async threads. A data folder belongs to one process, and the
-//! caller makes sure of that.
+//! All functions here block, so do not call them on async runtime threads. The caller must ensure that only one process
+//! uses a data directory.
 
 mod backlog;
 mod bounded_batch;

@@ -1,8 +1,8 @@
-//! Changed rows in key order, packed into one allocation, and the merge of several such lists.
+//! Packs changed rows into one allocation in key order, and merges several such lists.
 //!
-//! A change is three LEB128 numbers and two byte strings: the length of the prefix that its key shares with the previous
-//! key, the length of the rest of the key, the length of the value plus one (0 for a removed row), the rest of the key,
-//! and the value. These bytes exist only in memory.
+//! Each change consists of three LEB128 integers and two byte strings: the length of the prefix shared with the
+//! previous key, the length of the key suffix, the value length plus one (0 for a removed row), the key suffix, and the
+//! value. This format is used only in memory.
 
 use std::cmp::Ordering;
 use std::collections::binary_heap::{BinaryHeap, PeekMut};
@@ -20,7 +20,6 @@ impl PackedChanges {
     }
 }
 
-/// Builds [`PackedChanges`].
 #[derive(Default)]
 pub(super) struct Packer {
     bytes: Vec<u8>,
@@ -51,12 +50,12 @@ impl Packer {
     }
 
     pub(super) fn finish(self) -> PackedChanges {
-        // A copy, because the allocator may shrink the vector in place without freeing its spare capacity.
+        // Copy the bytes, because the allocator may shrink the vector in place without freeing its spare capacity.
         PackedChanges(Bytes::copy_from_slice(&self.bytes))
     }
 }
 
-/// Iterates over several lists in key order. Of several changes of one row, it returns only the newest.
+/// Iterates over several lists in key order, returning only the newest change to each row.
 pub(super) struct MergedChanges {
     /// Boxed, so that the heap moves only pointers.
     cursors: BinaryHeap<Box<Cursor>>,
@@ -73,13 +72,13 @@ impl MergedChanges {
         Self { cursors: lists.iter().enumerate().filter_map(start).collect(), last_key: Vec::new() }
     }
 
-    /// The key and value of the current change.
+    /// Returns the key and value of the current change.
     pub(super) fn peek(&self) -> Option<(&[u8], Option<&[u8]>)> {
         let cursor = self.cursors.peek()?;
         Some((&cursor.key, cursor.value.clone().map(|range| &cursor.bytes[range])))
     }
 
-    /// Moves on to the next key.
+    /// Advances to the next key.
     pub(super) fn advance(&mut self) {
         let Some(current) = self.cursors.peek() else { return };
         self.last_key.clone_from(&current.key);
@@ -100,7 +99,7 @@ impl MergedChanges {
     }
 }
 
-/// The current change of one list.
+/// Points to the current change in one list.
 struct Cursor {
     bytes: Bytes,
     /// Newer lists have greater numbers.
@@ -140,7 +139,7 @@ impl Cursor {
     }
 }
 
-/// The top of the heap has the least key, and among equal keys the newest change.
+/// Orders the heap by smallest key first, and by newest change among equal keys.
 impl Ord for Cursor {
     fn cmp(&self, other: &Self) -> Ordering {
         other.key.cmp(&self.key).then(self.sequence.cmp(&other.sequence))

@@ -1,22 +1,22 @@
-//! Pages: up to 16 rows that belong together lie under one key of the store.
+//! Pages, which store up to 16 adjacent rows under one key.
 //!
-//! sled does about as much for a small value as for a page. Leases that are granted or end together are neighbours, so
-//! a page takes one step where its rows would take one each. When a million leases with five rows each end at once,
-//! sled takes 26 % of the leader's CPU, and 57 % without pages. Snapshots and the state hash do not depend on pages.
+//! A page costs sled about as much as a small value. Leases that are granted or ended together have adjacent keys, so
+//! one page operation replaces many row operations. When a million leases with five rows each end simultaneously, sled
+//! uses 26% of the leader's CPU, compared with 57% without pages. Snapshots and the state hash do not depend on pages.
 
 use crate::{ROWS_PER_PAGE, page_position};
 
-/// Rows of one group, by their place in it.
+/// The rows of one page, sorted by position.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Page(Vec<(u8, Vec<u8>)>);
 
 impl Page {
-    /// The key of the page of a row, and the place of the row there. None: the row lies under a key of its own.
+    /// Returns the key of a row's page and the row's position in it, or `None` if the row is stored under its own key.
     pub(super) fn locate(row_key: &[u8]) -> Option<(Vec<u8>, u8)> {
         page_position(row_key)
     }
 
-    /// Puts a row at its place, or removes it.
+    /// Sets the row at `position`, or removes it if `value` is `None`.
     pub(super) fn set(&mut self, position: u8, value: Option<Vec<u8>>) {
         match (self.0.binary_search_by_key(&position, |row| row.0), value) {
             (Ok(index), Some(value)) => self.0[index].1 = value,
@@ -26,7 +26,7 @@ impl Page {
         }
     }
 
-    /// None if it has no row, because then there is no page.
+    /// Returns `None` for an empty page, which is not stored.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let mut bytes = Vec::with_capacity(self.0.iter().map(|(_, value)| 5 + value.len()).sum());
         for (position, value) in &self.0 {
@@ -37,7 +37,7 @@ impl Page {
         (!bytes.is_empty()).then_some(bytes)
     }
 
-    /// None if the bytes are no page.
+    /// Returns `None` if the bytes are not a valid page.
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut rows: Vec<(u8, Vec<u8>)> = Vec::new();
         while let Some((&position, rest)) = bytes.split_first() {
@@ -52,7 +52,7 @@ impl Page {
         (!rows.is_empty()).then_some(Self(rows))
     }
 
-    /// Its rows in key order. `key` is that of the page. None if a row does not belong there.
+    /// Returns the rows in key order, given the page's `key`. Returns `None` if the key or a row position is invalid.
     pub(super) fn into_rows(self, key: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
         let (_, 0) = Page::locate(key)? else { return None };
         let row = |(position, value): (u8, Vec<u8>)| {
@@ -64,12 +64,12 @@ impl Page {
     }
 }
 
-/// Turns rows in key order into what a store keeps of them, in the order of its keys.
+/// Converts rows in key order to the store's entries (pages and unpaged rows), also in key order.
 pub(super) struct IntoPages<I> {
     rows: I,
-    /// The page that the last row went into.
+    /// The page being filled.
     current_page: Option<(Vec<u8>, Page)>,
-    /// The row that follows the page which was just closed.
+    /// An unpaged row to yield after the page that was just finished.
     pending_row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(Page(vec![(0, vec![])]).into_rows(&within), None, "no page lies there");
     }
 
-    /// Keys as the tables have them: some of a few groups, some that stand alone.
+    /// Generates realistic row keys: some that share a few pages, and some unpaged.
     fn key_strategy() -> impl Strategy<Value = Vec<u8>> {
         let numbered = |tag: u8, length: usize| {
             (0..40_u8).prop_map(move |number| {

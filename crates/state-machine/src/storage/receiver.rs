@@ -1,4 +1,4 @@
-//! A snapshot that is received piece by piece.
+//! Receives a snapshot in chunks.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -14,24 +14,23 @@ use super::temporary_file::TemporaryFile;
 use super::{SnapshotError, SnapshotFile};
 use crate::ClusterId;
 
-/// Collects the bytes of a snapshot in a temporary file. If it is dropped unfinished, it removes the file.
+/// Writes an incoming snapshot to a temporary file, which is removed if the receiver is dropped before it finishes.
 #[derive(Debug)]
 pub struct SnapshotReceiver {
     cluster: Option<ClusterId>,
-    // Declared before the temporary file, so that it is closed before that is removed.
+    // Declared before `temporary` so that the file is closed before it is removed.
     file: BufWriter<File>,
     temporary: TemporaryFile,
     received_bytes: u64,
 }
 
 impl SnapshotReceiver {
-    /// Begins a file in `dir`. If `cluster` is known, a snapshot of another one will be refused.
+    /// Creates a temporary file in `dir`. If `cluster` is set, a snapshot from another cluster will be rejected.
     pub fn create(dir: &Path, cluster: Option<ClusterId>) -> Result<Self, SnapshotError> {
         let (temporary, file) = TemporaryFile::create(dir, FILE_PREFIX).map_err(io_error(dir))?;
         Ok(Self { cluster, file: BufWriter::new(file), temporary, received_bytes: 0 })
     }
 
-    /// Appends the next bytes.
     pub fn write_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
         let before = self.received_bytes;
         self.received_bytes += chunk.len() as u64;
@@ -47,14 +46,14 @@ impl SnapshotReceiver {
         written.and_then(|()| failpoint!("receive::chunk::after")).map_err(io_error(self.temporary.path()))
     }
 
-    /// Bytes received so far: where the next chunk begins.
+    /// Returns the number of bytes received so far, which is the offset of the next chunk.
     #[must_use]
     pub fn received_bytes(&self) -> u64 {
         self.received_bytes
     }
 
-    /// Checks all of it, and removes a file that fails. The snapshot has no name yet, because its receiver may not want
-    /// it ([`SnapshotFile::name`]).
+    /// Validates the whole file and removes it on failure. The snapshot stays temporary until [`SnapshotFile::name`],
+    /// because the caller may still discard it.
     pub fn finish(self) -> Result<SnapshotFile, SnapshotError> {
         let Self { cluster, file, temporary, .. } = self;
         let path = temporary.path().to_owned();

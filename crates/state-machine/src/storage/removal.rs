@@ -1,9 +1,9 @@
-//! Removes large files without blocking the disk.
+//! Removes large files without stalling the disk.
 //!
-//! A file system may tell the disk of every block that a removed file leaves (ext4 with `discard`). All that sync
-//! meanwhile wait for it: the logs of all nodes on this disk, for 80 ms with a file of 190 MB. So a file gives its
-//! blocks back piece by piece. A reader must not lose what it reads, so it locks the file. Then all blocks go at once
-//! when the reader is done.
+//! A file system may issue a discard for every block of a removed file (ext4 with `discard`). Concurrent fsyncs have to
+//! wait, so removing a 190 MB file stalls the logs of all nodes on the disk for 80 ms. Files are therefore truncated in
+//! steps. A reader locks the file to prevent truncation, in which case all blocks are freed together when the reader
+//! closes it.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -13,10 +13,10 @@ use std::path::Path;
 use super::files::ignore_not_found;
 use super::temporary_file::remove_if_exists;
 
-/// How much of a file is given back at a time.
 const TRUNCATE_STEP_BYTES: u64 = 4 << 20;
 
-/// Opens a file so that all of it stays readable if [`remove`] takes it away meanwhile. A removed file is not found.
+/// Opens a file so that it stays fully readable after a concurrent [`remove`]. Fails with `NotFound` if the removal has
+/// already started.
 pub(super) fn open_shared(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
     match file.try_lock_shared() {
@@ -26,12 +26,12 @@ pub(super) fn open_shared(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Removes the file if it is there.
+/// Removes the file if it exists.
 pub fn remove(path: &Path) -> io::Result<()> {
     let Some(file) = ignore_not_found(File::options().write(true).open(path))? else { return Ok(()) };
-    // First, so that no process ever finds a part of it.
+    // Unlink first, so that no process can find a partially truncated file.
     remove_if_exists(path)?;
-    // From here on it is gone, whatever else fails.
+    // The file is already unlinked, so a failure here is only logged.
     if let Err(error) = truncate_gradually(&file) {
         tracing::warn!(path = %path.display(), %error, "cannot free a removed file's blocks gradually: freeing them \
              all at once");
@@ -75,7 +75,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, vec![7; 9 << 20]).unwrap();
-        // Without the lock, like a reader that came too late for it.
+        // Open without the lock, like a reader that lost the race for it.
         let late = File::open(&path).unwrap();
         remove(&path).unwrap();
         assert_eq!(late.metadata().unwrap().len(), 0);

@@ -1,59 +1,54 @@
-//! What a checkpoint keeps its rows in: sled, or what a simulation puts in its place.
+//! The storage backend of a checkpoint: sled, or a fake in simulations.
 
 use std::any::Any;
 use std::fmt::Debug;
 
 use super::CheckpointError;
 
-/// Rows in key order, as an iterator gives them.
+/// An iterator over rows in key order.
 pub type RowScan<'a> = Box<dyn Iterator<Item = Result<(Vec<u8>, Vec<u8>), CheckpointError>> + 'a>;
 
-/// A durable, ordered map of rows. Everything in it blocks.
+/// A durable, ordered key-value store. All methods block.
 pub trait RowStore: Debug + Send + Sync + 'static {
-    /// Whether there is no row at all.
     fn is_empty(&self) -> Result<bool, CheckpointError>;
-    /// The value of one row.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, CheckpointError>;
-    /// Writes one row.
     fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), CheckpointError>;
-    /// Applies changes, atomically. They may be lost by a crash until the next [`Self::flush`], never in part.
+    /// Applies a batch atomically. Until the next [`Self::flush`], a crash can lose the whole batch, but never part of
+    /// it.
     fn apply(&self, batch: RowBatch) -> Result<(), CheckpointError>;
-    /// The rows whose key begins with `prefix`, in key order.
+    /// Iterates over the rows whose keys start with `prefix`, in key order.
     fn scan(&self, prefix: &[u8]) -> Result<RowScan<'_>, CheckpointError>;
-    /// Makes everything written durable.
+    /// Makes all previous writes durable.
     fn flush(&self) -> Result<(), CheckpointError>;
-    /// Marks that rows are about to be read that the process may not survive, until the returned value is dropped.
+    /// Records that the store is about to be read, in case reading it crashes the process. The marker is removed when
+    /// the returned guard is dropped.
     fn create_open_marker(&self) -> Result<Box<dyn Any>, CheckpointError>;
-    /// Gives back to the disk what the rows no longer need, if that is most of it. They hold about so many `bytes`.
-    /// Nothing else may use the rows meanwhile.
+    /// Reclaims disk space if most of it is unused. `bytes` is the approximate size of the live rows. Must not run
+    /// concurrently with any other operation.
     fn compact(&self, bytes: u64) -> Result<(), CheckpointError> {
         let _unused = bytes;
         Ok(())
     }
 }
 
-/// Changes of rows, in the order in which they are made.
+/// An ordered list of row changes.
 #[derive(Debug, Default)]
 pub struct RowBatch(Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
 impl RowBatch {
-    /// Writes a row.
     pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.0.push((key, Some(value)));
     }
 
-    /// Removes a row.
     pub fn remove(&mut self, key: Vec<u8>) {
         self.0.push((key, None));
     }
 
-    /// Number of changes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -1,5 +1,5 @@
-//! Keeps the failures of sled away from the node. Its panics become errors, and what has ended the process is not tried
-//! twice.
+//! A `RowStore` backed by sled that isolates the node from sled's failures. Panics become errors, and a directory that
+//! crashed the process is not opened again.
 
 use std::any::Any;
 use std::fs::{File, TryLockError};
@@ -19,42 +19,39 @@ use super::temporary_file::remove_if_exists;
 use super::write_buffer::WriteBuffer;
 use super::{CheckpointError, RowBatch, RowScan, RowStore, disk_space};
 
-/// sled's page cache. Its default of 1 GiB would double the memory of a node for tables that are in memory anyway.
+/// Size of sled's page cache. The default of 1 GiB would double a node's memory use to cache state that is already in
+/// memory.
 const CACHE_BYTES: u64 = 128 << 20;
-/// A key that is never written, for calls without a purpose of their own.
+/// A key that is never written, used for dummy lookups.
 const UNUSED_KEY: &[u8] = b"";
-/// A sled handle that was just dropped keeps its lock until its last background write is done. So the lock is tried
-/// again.
+/// A dropped sled handle keeps its file lock until its last background write completes, so locking is retried.
 const LOCK_ATTEMPTS: u32 = 100;
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// sled uses free room in its file again, but hardly ever makes the file shorter. So it is written anew when it takes more
-/// than this, and in addition more than so many times what its rows hold. While very many rows come in, it takes up to
-/// twice as much as they hold.
+/// sled reuses free space in its file but rarely shrinks it. The file is compacted once it exceeds this slack plus
+/// `SPARE_TIMES` times the size of the live rows. During a bulk insert, the file can be twice the size of the rows.
 const COMPACTION_SLACK_BYTES: u64 = 64 << 20;
 const COMPACTION_SIZE_FACTOR: u64 = 4;
-/// So many writes come before the file may be written anew once more.
+/// Minimum number of writes between compactions.
 const COMPACTION_INTERVAL_WRITES: u32 = 100;
 
-/// A sled folder.
 pub(super) struct SledStore {
     dir: PathBuf,
-    /// None only while the folder is replaced.
+    /// `None` only while the directory is being swapped.
     db: RwLock<Option<OpenDb>>,
     write_buffer: Mutex<WriteBuffer>,
-    /// sled has panicked or could not write, so it is not used any more.
+    /// Set after a panic or an I/O error in sled. The database is not used again.
     broken: AtomicBool,
-    /// Writes that come before the file may be written anew.
     writes_until_compaction: AtomicU32,
 }
 
 struct OpenDb {
     db: sled::Db,
-    /// The file that sled writes to. It is opened once, because there may be no free file descriptor later.
+    /// sled's data file. It is opened up front because there may be no free file descriptor later.
     file: File,
 }
 
 impl SledStore {
-    /// Opens or makes the folder.
+    /// Opens the directory, creating it if necessary.
     pub(super) fn open(dir: &Path) -> Result<Self, CheckpointError> {
         failpoint!("checkpoint::open::before").map_err(|e| io_error(dir, e))?;
         compaction::finish_swap(dir).map_err(|e| io_error(dir, e))?;
@@ -87,9 +84,9 @@ impl SledStore {
         }
     }
 
-    /// Removes the folder, whatever is in it.
+    /// Removes the directory regardless of its contents.
     pub(super) fn discard(dir: &Path) -> io::Result<()> {
-        // The mark goes last: a removal that was interrupted is completed by the next one.
+        // Remove the marker last, so that an interrupted removal is completed on the next attempt.
         let marker = open_marker_path(dir);
         failpoint!("checkpoint::discard::before")?;
         File::create(&marker)?;
@@ -100,7 +97,6 @@ impl SledStore {
         sync_parent(dir)
     }
 
-    /// Removes the mark beside the folder.
     pub(super) fn remove_open_marker(dir: &Path) -> io::Result<()> {
         remove_if_exists(&open_marker_path(dir))
     }
@@ -109,7 +105,7 @@ impl SledStore {
         self.db.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes all rows into another folder, durably.
+    /// Durably copies all rows to another directory.
     fn copy_to(&self, dir: &Path) -> Result<(), CheckpointError> {
         compaction::remove_sled_dir(dir).map_err(|e| io_error(dir, e))?;
         let copy = Self::open(dir)?;
@@ -124,12 +120,12 @@ impl SledStore {
         opened.map_or(Ok(()), |opened| copy.close(opened)).map_err(|e| io_error(dir, e))
     }
 
-    /// Closes sled, and waits until it has let go of its folder.
+    /// Closes sled and waits for it to release its file lock.
     fn close(&self, opened: OpenDb) -> io::Result<()> {
         let OpenDb { db, file } = opened;
         if self.broken.load(Ordering::Acquire) {
-            // Dropping it would flush, and wait for ever for what a panic or a failed write has left undone. So it is
-            // leaked.
+            // Leak the handle. Dropping it would flush and wait forever for work that a panic or a failed write left
+            // unfinished.
             std::mem::forget(db);
             return Ok(());
         }
@@ -146,7 +142,8 @@ impl SledStore {
         Err(io::Error::other("timed out waiting for sled to release its file lock"))
     }
 
-    /// Works on the tree, unless sled has panicked or the disk has failed before.
+    /// Runs `work` on the database and converts panics to errors. Fails immediately after an earlier panic or I/O
+    /// error.
     fn with_db<T>(&self, work: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, CheckpointError> {
         if self.broken.load(Ordering::Acquire) {
             return Err(CheckpointError::Panicked { path: self.dir.clone(), message: "it failed earlier".to_owned() });
@@ -172,7 +169,7 @@ impl SledStore {
         self.write_buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Hands sled all that was applied so far.
+    /// Writes all buffered changes to sled.
     fn drain_write_buffer(&self) -> Result<(), CheckpointError> {
         let mut buffer = self.write_buffer();
         buffer.take().map_or(Ok(()), |batch| self.write(batch))
@@ -190,9 +187,9 @@ impl SledStore {
         failpoint!("checkpoint::batch::before").map_err(|e| io_error(&self.dir, e))?;
         self.with_db(|db| {
             db.apply_batch(changes)?;
-            // A batch leaves some 5 KB of garbage per row, and sled frees a little with each call. With nothing but
-            // batches it grows without end: 700 MB after 400,000 rows of 200 bytes. As many cheap calls as rows keep it
-            // at 60 MB.
+            // A batch leaves about 5 KB of garbage per row, and sled frees a little on each call. With only batches,
+            // memory grows without bound: 700 MB after 400,000 rows of 200 bytes. One cheap call per row keeps it at 60
+            // MB.
             for _ in 0..rows {
                 db.contains_key(UNUSED_KEY)?;
             }
@@ -220,7 +217,7 @@ impl RowStore for SledStore {
         self.with_db(|db| db.insert(key, value)).map(drop)
     }
 
-    /// A small batch waits for others, so sled may hear of it only with a later call.
+    /// Small batches are buffered and may not reach sled until a later call.
     fn apply(&self, batch: RowBatch) -> Result<(), CheckpointError> {
         let mut buffer = self.write_buffer();
         buffer.add(batch).try_for_each(|batch| self.write(batch))
@@ -232,8 +229,8 @@ impl RowStore for SledStore {
         Ok(Box::new(SledScan { store: self, rows: Some(rows) }))
     }
 
-    /// sled's own flush ends with `sync_file_range`, which a power cut does not respect: the file is fsynced after it.
-    /// (Closing a second descriptor leaves sled's flock alone.)
+    /// sled's flush ends with `sync_file_range`, which is not durable across a power failure, so the file is also
+    /// fsynced. Closing a second descriptor does not release sled's flock.
     fn flush(&self) -> Result<(), CheckpointError> {
         self.drain_write_buffer()?;
         if failpoint!("checkpoint::flush::before", step).map_err(|e| io_error(&self.dir, e))? {
@@ -260,7 +257,7 @@ impl RowStore for SledStore {
         let Some(length) = length.filter(|_| writes_left == 0) else { return Ok(()) };
         self.writes_until_compaction.store(COMPACTION_INTERVAL_WRITES, Ordering::Relaxed);
         let new = compaction::new_dir(&self.dir);
-        // What cannot be removed here, the next attempt or the next start removes.
+        // Anything that cannot be removed now is removed by the next compaction or on the next start.
         let clean_up = || drop(compaction::finish_swap(&self.dir));
         if let Err(error) = self.copy_to(&new) {
             tracing::warn!(%error, length, "cannot compact the checkpoint: keeping the uncompacted file");
@@ -279,7 +276,7 @@ impl RowStore for SledStore {
 }
 
 impl std::fmt::Debug for SledStore {
-    // sled's own Debug prints the whole tree.
+    // sled's `Debug` implementation prints the whole tree.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Store").field("dir", &self.dir).finish_non_exhaustive()
     }
@@ -299,7 +296,7 @@ impl Drop for SledStore {
     }
 }
 
-/// Iterator over rows of a [`Store`]. Ends after its first error.
+/// Iterator over the rows of a [`Store`]. Stops after the first error.
 struct SledScan<'a> {
     store: &'a SledStore,
     rows: Option<sled::Iter>,
@@ -321,8 +318,9 @@ impl Iterator for SledScan<'_> {
     }
 }
 
-/// A mark beside the folder while sled reads it. A damaged folder can make sled abort the process, hang or use up all
-/// memory. With the mark this happens once, not at each start. The mark is locked while its process lives.
+/// A marker file that exists next to the directory while sled reads it. A corrupt directory can make sled abort, hang
+/// or exhaust memory. The marker ensures that this happens once rather than on every start. The owning process holds a
+/// lock on the file.
 #[derive(Debug)]
 struct OpenMarker {
     path: PathBuf,
@@ -358,14 +356,14 @@ impl Drop for OpenMarker {
 }
 
 fn config(dir: &Path) -> sled::Config {
-    // There is no flusher thread. Each batch pushes the one before it out of the buffer, and a snapshot or a clean stop
-    // flushes. The thread would add fsyncs beside those of the Raft log. If it panicked, closing sled would wait for it
-    // for ever.
+    // Disable the flusher thread. Each batch pushes the previous one out of the buffer, and snapshots and clean
+    // shutdowns flush explicitly. The thread would add fsyncs that compete with the Raft log's, and if it panicked,
+    // closing sled would hang forever.
     sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None)
 }
 
 fn is_lock_error(error: &sled::Error) -> bool {
-    // sled has no error of its own for this. Its version is pinned, and a test checks the text.
+    // sled has no dedicated error for this. The sled version is pinned, and a test checks the message.
     matches!(error, sled::Error::Io(error) if error.to_string().starts_with("could not acquire lock"))
 }
 

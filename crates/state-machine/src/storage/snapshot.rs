@@ -1,4 +1,4 @@
-//! Snapshot files: magic, format version, cluster id, log id, membership, rows, CRC.
+//! Snapshot files, which contain a magic number, format version, cluster ID, log ID, membership, rows and a CRC.
 
 use std::fs::File;
 use std::io;
@@ -15,25 +15,23 @@ use super::temporary_file::TemporaryFile;
 use super::{Checkpoint, SnapshotError, SnapshotHeader, removal};
 use crate::{ClusterId, EntryId, HEADER_KEY, HashVerifier, RestoreError, StateHeader, StateMachine, decode_header};
 
-/// Begin and end of the names of snapshot files; log index and term stand between, so that names sort as positions do.
+/// Snapshot file names have the log index and term between this prefix and the suffix, so they sort by log position.
 pub(super) const FILE_PREFIX: &str = "snapshot-";
 const FILE_SUFFIX: &str = ".snap";
 
-/// A snapshot file that was checked from magic to CRC.
+/// A snapshot file that has been fully validated.
 #[derive(Debug, Clone)]
 pub struct SnapshotFile {
-    /// Where it lies.
     pub path: PathBuf,
-    /// Its head.
     pub header: SnapshotHeader,
     /// Size in bytes.
     pub bytes: u64,
-    /// It was received, and has not got its name yet.
+    /// Set for a received snapshot that has not been persisted yet.
     pub(super) temporary: Option<Arc<TemporaryFile>>,
 }
 
 impl Checkpoint {
-    /// Replaces everything by the rows of a snapshot file, which are read one by one. A crash has the same effect as in
+    /// Replaces the checkpoint by streaming the rows of a snapshot file. A crash has the same effect as in
     /// [`Self::replace`].
     pub fn install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
         let (_, rows) = snapshot.rows()?;
@@ -42,13 +40,15 @@ impl Checkpoint {
 }
 
 impl SnapshotFile {
-    /// Writes the checkpoint into a new file in `dir`, and holds the checkpoint meanwhile. The file gets its name when
-    /// it is complete and durable. If the rows do not have the recorded state hash there is no snapshot, because the
-    /// log is purged behind it. The checkpoint is flushed too, so that a power cut does not put it behind the snapshot.
-    /// Older snapshots stay until [`Self::remove_older`]. None: there is nothing to write.
+    /// Writes a snapshot of the checkpoint to a new file in `dir`, pinning the checkpoint meanwhile. Returns `None` if
+    /// there is nothing to write.
     ///
-    /// The snapshot includes the backlog. [`SnapshotError::Corrupt`] reports that the snapshot on which the backlog is
-    /// based cannot be read: use [`Self::write_state`] and [`Checkpoint::defer_install`] then.
+    /// The file gets its final name once it is complete and durable. The write fails if the rows do not match the
+    /// recorded state hash, because the log is purged after a snapshot. The checkpoint is also flushed, so that a power
+    /// failure cannot leave it older than the snapshot. Older snapshots remain until [`Self::remove_older`].
+    ///
+    /// The snapshot includes the backlog. [`SnapshotError::Damaged`] means that the backlog's base snapshot cannot be
+    /// read; recover with [`Self::write_state`] and [`Checkpoint::defer_install`].
     pub fn write(dir: &Path, checkpoint: &Checkpoint) -> Result<Option<Self>, SnapshotError> {
         let pin = checkpoint.pin();
         if checkpoint.has_backlog() {
@@ -69,7 +69,7 @@ impl SnapshotFile {
         Ok(Some(snapshot))
     }
 
-    /// Merges the backlog with its base, and makes the result the new base. The caller must hold the checkpoint.
+    /// Merges the backlog with its base and makes the result the new base. The caller must have pinned the checkpoint.
     fn write_backlog(dir: &Path, checkpoint: &Checkpoint) -> Result<Self, SnapshotError> {
         let (guard, base, changes) = checkpoint.backlog().begin_read();
         let mut rows = MergedRows::new(checkpoint, base, changes)?;
@@ -98,7 +98,7 @@ impl SnapshotFile {
         Ok(snapshot)
     }
 
-    /// Writes a snapshot of the state in memory.
+    /// Writes a snapshot of the in-memory state.
     pub fn write_state(dir: &Path, state: &mut StateMachine) -> Result<Self, SnapshotError> {
         let mut builder = SnapshotBuilder::create(dir, StoredSnapshotHeader::from_state(state))?;
         for (key, value) in state.iter_rows() {
@@ -107,7 +107,7 @@ impl SnapshotFile {
         builder.finish()
     }
 
-    /// Opens a file and checks all of it (streaming).
+    /// Opens a snapshot and validates the whole file in one streaming pass.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         let (mut reader, header) = SnapshotReader::open(path)?;
         let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -116,9 +116,10 @@ impl SnapshotFile {
         Ok(Self { path: path.to_owned(), header, bytes: reader.bytes(), temporary: None })
     }
 
-    /// The newest valid snapshot in `dir`, if there is one. Damaged ones are logged, and are an error only if no valid
-    /// one is left. The caller checks that its log reaches back to the snapshot that it gets. A snapshot of another
-    /// format version is an error. Files that an interrupted write has left are removed.
+    /// Returns the newest valid snapshot in `dir`, if any, and removes files left by interrupted writes.
+    ///
+    /// Corrupt snapshots are logged and skipped; they cause an error only if no valid one remains. The caller must
+    /// check that its log reaches back to the returned snapshot. An unsupported format version is an error.
     pub fn newest(dir: &Path) -> Result<Option<Self>, SnapshotError> {
         let mut files = list_snapshots(dir)?;
         ignore_not_found(TemporaryFile::remove_stale(dir, FILE_PREFIX)).map_err(io_error(dir))?;
@@ -137,7 +138,8 @@ impl SnapshotFile {
         corrupt.map_or(Ok(None), Err)
     }
 
-    /// Gives a received snapshot its name, durably. Without a name it is removed with the last copy of `self`.
+    /// Durably renames a received snapshot to its final name. Otherwise the file is removed when the last clone of
+    /// `self` is dropped.
     pub fn persist(mut self) -> Result<Self, SnapshotError> {
         if let Some(temporary) = self.temporary.take() {
             let path = self.path.with_file_name(file_name(self.header.last_entry));
@@ -147,7 +149,7 @@ impl SnapshotFile {
         Ok(self)
     }
 
-    /// Reads the state.
+    /// Loads the state from the snapshot.
     pub fn load(&self) -> Result<StateMachine, SnapshotError> {
         failpoint!("snapshot::load::before").map_err(|error| io_error(&self.path)(error))?;
         let (header, rows) = self.rows()?;
@@ -164,7 +166,7 @@ impl SnapshotFile {
         Ok(state)
     }
 
-    /// What the header row says. The other rows are not read, because this build may not know their format.
+    /// Reads only the header row, because this build may not support the format of the others.
     pub fn state_header(&self) -> Result<StateHeader, SnapshotError> {
         let corrupt = |problem| SnapshotError::Corrupt { path: self.path.clone(), problem };
         let (_, mut rows) = self.rows()?;
@@ -176,7 +178,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Refuses a snapshot of another cluster.
+    /// Fails if the snapshot belongs to another cluster.
     pub fn check_cluster(&self, expected: ClusterId) -> Result<(), SnapshotError> {
         if self.header.cluster == Some(expected) {
             return Ok(());
@@ -184,12 +186,12 @@ impl SnapshotFile {
         Err(SnapshotError::WrongCluster { path: self.path.clone(), found: self.header.cluster, expected })
     }
 
-    /// Opens the file to send it. All of it stays readable if the file is removed meanwhile.
+    /// Opens the file for sending. It stays fully readable even if it is removed concurrently.
     pub fn open_reader(&self) -> Result<File, SnapshotError> {
         removal::open_shared(&self.path).map_err(io_error(&self.path))
     }
 
-    /// Removes all snapshots in `dir` that are older than `self`, damaged ones too.
+    /// Removes all snapshots in `dir` that are older than `self`, including corrupt ones.
     pub fn remove_older(&self, dir: &Path) -> Result<(), SnapshotError> {
         let own_position = position(self.header.last_entry);
         for (position, path) in list_snapshots(dir)? {
@@ -210,7 +212,8 @@ impl SnapshotFile {
         Ok(())
     }
 
-    /// Head and rows. The file is known to be whole once the rows have ended without an error.
+    /// Returns the header and the rows. The file is only known to be intact once the iterator has finished without an
+    /// error.
     pub(super) fn rows(
         &self,
     ) -> Result<(StoredSnapshotHeader, impl Iterator<Item = RowResult> + use<>), SnapshotError> {
@@ -230,7 +233,6 @@ impl SnapshotFile {
     }
 }
 
-/// A snapshot being written.
 pub(super) struct SnapshotBuilder {
     dir: PathBuf,
     header: StoredSnapshotHeader,
@@ -261,7 +263,7 @@ impl SnapshotBuilder {
     }
 }
 
-/// Log index and term: what snapshots are ordered by.
+/// Log index and term, by which snapshots are ordered.
 type SnapshotPosition = (u64, u64);
 
 fn position(last: Option<EntryId>) -> SnapshotPosition {

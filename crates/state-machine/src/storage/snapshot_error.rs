@@ -1,4 +1,4 @@
-//! Errors of snapshot files.
+//! Snapshot errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,52 +6,32 @@ use std::path::PathBuf;
 use super::CheckpointError;
 use crate::ClusterId;
 
-/// Why a snapshot file cannot be written or used.
+/// An error from reading or writing a snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file system.
     #[error("snapshot {path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What it says.
-        source: io::Error,
-    },
-    /// Not a snapshot, cut short, or damaged.
+    Io { path: PathBuf, source: io::Error },
+    /// The file is truncated, corrupt, or not a snapshot.
     #[error("snapshot {path} is corrupt: {problem}")]
-    Corrupt {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        problem: String,
-    },
-    /// Another format version wrote it.
+    Corrupt { path: PathBuf, problem: String },
+    /// The file has an unsupported format version.
     #[error(
         "snapshot {path} has format version {found}, but this build supports only version {supported}: run the \
          Leasehold release that wrote it"
     )]
-    Version {
-        /// The file.
-        path: PathBuf,
-        /// Version in the file.
-        found: u8,
-        /// Version of this build.
-        supported: u8,
-    },
-    /// It belongs to another cluster.
+    Version { path: PathBuf, found: u8, supported: u8 },
     #[error(
         "snapshot {path} belongs to cluster {}, not to {expected}. Start the node with its own data directory",
         found.map_or_else(|| "none".to_owned(), |found| found.to_string())
     )]
     WrongCluster {
-        /// The file.
         path: PathBuf,
-        /// Cluster in the file; None: it was not founded yet.
+        /// The cluster ID in the file, or `None` if the cluster had not been bootstrapped.
         found: Option<ClusterId>,
-        /// Cluster of this node.
+        /// This node's cluster ID.
         expected: ClusterId,
     },
-    /// The checkpoint that it is made from.
+    /// The underlying checkpoint failed.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
 }

@@ -1,11 +1,12 @@
-//! Bytes of a snapshot file, written and read as a stream.
+//! The snapshot file format, with a streaming writer and reader.
 //!
 //! ```text
 //! magic (8) · format version (1) · head length (u32) · head (codec)
 //! { key length (u32) · value length (u32) · key · value } per row
 //! u32::MAX · number of rows (u64) · CRC-32 of everything before it (u32)
 //! ```
-//! Keys ascend. Integers are little endian. The number of rows comes last because a stream knows it last.
+//! Keys are in ascending order, and integers are little-endian. The row count is in the footer because it is not known
+//! until all rows have been written.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
@@ -17,37 +18,36 @@ use serde::{Deserialize, Serialize};
 use super::{SnapshotError, disk_space};
 use crate::{ClusterId, EntryId, StateHeader, StateMachine, codec};
 
-/// What stands at the head of a snapshot file.
+/// Metadata of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// The cluster; None before it was founded.
+    /// `None` before the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
-    /// Last entry that is included.
+    /// The last log entry that the snapshot includes.
     pub last_entry: Option<EntryId>,
-    /// Membership as the consensus crate encoded it, and the entry that recorded it.
+    /// The entry that recorded the membership, and the membership as encoded by the consensus crate.
     pub membership: Option<(EntryId, Vec<u8>)>,
-    /// Number of rows.
     pub row_count: u64,
 }
 
-/// First bytes of every snapshot file.
 pub(super) const MAGIC: [u8; 8] = *b"LHSNAPSH";
-/// Version of this layout.
+/// Version of the snapshot file format.
 pub(super) const VERSION: u8 = 3;
-/// Greatest length of a row's key, in bytes: its text came in a batch. A snapshot that announces more is damaged.
+/// Maximum length of a row key, in bytes. The strings in a key come from a batch, which bounds their size. A snapshot
+/// that declares a longer key is corrupt.
 pub const ROW_KEY_BYTES_MAX: usize = codec::BATCH_BYTES_MAX;
-/// Greatest length of a row's value, in bytes. A snapshot that announces more is damaged.
+/// Maximum length of a row value, in bytes. A snapshot that declares a longer value is corrupt.
 pub const ROW_VALUE_BYTES_MAX: usize = 1 + codec::VALUE_BYTES_MAX;
 const HEADER_BYTES_MAX: usize = 1 << 20;
 const END_OF_ROWS: u32 = u32::MAX;
 const BUFFER_BYTES: usize = 256 << 10;
-/// Dirty bytes after which the file is synced while it is written: one fsync of gigabytes at the end would hold up
-/// those of the Raft log beside it.
+/// Bytes written between fsyncs. A single fsync of gigabytes at the end would stall the fsyncs of the Raft log on the
+/// same disk.
 const SYNC_INTERVAL_BYTES: usize = 8 << 20;
-/// Bytes after which it is looked at whether the disk has room for more.
+/// Bytes written between checks for free disk space.
 pub(super) const SPACE_CHECK_INTERVAL_BYTES: u64 = 256 << 10;
 
-/// What the rows of a snapshot file are of.
+/// The header as it is encoded in the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredSnapshotHeader {
     pub(super) cluster: Option<ClusterId>,
@@ -81,16 +81,15 @@ pub(super) fn assert_row_size(key: &[u8], value: &[u8]) {
     assert!(value.len() <= ROW_VALUE_BYTES_MAX, "a row of {} bytes exceeds {ROW_VALUE_BYTES_MAX}", value.len());
 }
 
-/// Writes the layout, front to back.
 pub(super) struct SnapshotWriter {
     file: File,
-    /// Not yet written, and not yet in `crc`, which is many times faster on large pieces.
+    /// Bytes not yet written or added to `crc`. Computing the CRC is much faster on large blocks.
     buffer: Vec<u8>,
     crc: crc32fast::Hasher,
     rows: u64,
     last_key: Vec<u8>,
     bytes: u64,
-    /// After so many of them there was room on the disk.
+    /// Value of `bytes` at the last check for free disk space.
     space_checked_at: u64,
     unsynced_bytes: usize,
 }
@@ -114,7 +113,7 @@ impl SnapshotWriter {
         Ok(writer)
     }
 
-    /// Writes the next row. Keys ascend.
+    /// Writes the next row. Keys must be in ascending order.
     pub(super) fn write_row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         assert_row_size(key, value);
         assert!(self.rows == 0 || *key > *self.last_key, "rows come in key order");
@@ -137,7 +136,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Ends the rows. Returns the file, not yet synced, the number of rows and the size in bytes.
+    /// Writes the footer. Returns the file (not yet synced), the row count and the size in bytes.
     pub(super) fn finish(mut self) -> io::Result<(File, u64, u64)> {
         let rows = self.rows;
         self.write_bytes(&END_OF_ROWS.to_le_bytes())?;
@@ -167,10 +166,9 @@ impl SnapshotWriter {
     }
 }
 
-/// The key and value of a row, or the error that reading it returned.
 pub(super) type RowResult = Result<(Vec<u8>, Vec<u8>), SnapshotError>;
 
-/// The key and value of the row at the start of `bytes`. None if it is incomplete.
+/// Returns the key and value of the row at the start of `bytes`, or `None` if the row is incomplete.
 fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (key_length, rest) = bytes.split_first_chunk()?;
     let (value_length, rest) = rest.split_first_chunk()?;
@@ -178,7 +176,7 @@ fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((key, rest.get(..u32::from_le_bytes(*value_length) as usize)?))
 }
 
-/// Reads the layout, front to back, and checks it. Only after the last row is it known to be whole.
+/// Reads and validates a snapshot file sequentially. The file is only known to be intact after the last row.
 pub(super) struct SnapshotReader {
     path: PathBuf,
     file: BufReader<Arc<File>>,
@@ -189,13 +187,13 @@ pub(super) struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Reads the head.
+    /// Opens the file and reads its header.
     pub(super) fn open(path: &Path) -> Result<(Self, StoredSnapshotHeader), SnapshotError> {
         let file = File::open(path).map_err(|source| SnapshotError::Io { path: path.to_owned(), source })?;
         Self::from_file(path, Arc::new(file))
     }
 
-    /// The same for an open file, which must have no other reader.
+    /// Like `open`, but rewinds an already open file, which must have no other reader.
     pub(super) fn from_file(path: &Path, mut file: Arc<File>) -> Result<(Self, StoredSnapshotHeader), SnapshotError> {
         file.rewind().map_err(|source| SnapshotError::Io { path: path.to_owned(), source })?;
         let file = BufReader::with_capacity(BUFFER_BYTES, file);
@@ -225,7 +223,7 @@ impl SnapshotReader {
         Ok((reader, header))
     }
 
-    /// Reads the next row into two buffers; false after the last one, when everything has been checked.
+    /// Reads the next row into the buffers. Returns false after the last row, once the footer has been validated.
     pub(super) fn read_row(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, SnapshotError> {
         if !self.read_buffered_row(key, value) && !self.read_unbuffered_row(key, value)? {
             return Ok(false);
@@ -238,7 +236,7 @@ impl SnapshotReader {
         Ok(true)
     }
 
-    /// Reads the next row if all of it is in the buffer, which also implies that its lengths are within the limits.
+    /// Reads the next row if it is fully buffered, which also implies that its lengths are within the limits.
     fn read_buffered_row(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> bool {
         const { assert!(BUFFER_BYTES <= ROW_KEY_BYTES_MAX && BUFFER_BYTES <= ROW_VALUE_BYTES_MAX) };
         let buffer = self.file.buffer();
@@ -271,7 +269,7 @@ impl SnapshotReader {
         Ok(true)
     }
 
-    /// Iterator over the remaining rows. It ends after its first error.
+    /// Iterates over the remaining rows, stopping after the first error.
     pub(super) fn into_rows(self) -> impl Iterator<Item = RowResult> {
         let mut reader = Some(self);
         std::iter::from_fn(move || {
@@ -284,12 +282,12 @@ impl SnapshotReader {
         })
     }
 
-    /// Rows read so far.
+    /// Returns the number of rows read so far.
     pub(super) fn rows(&self) -> u64 {
         self.rows
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -323,7 +321,7 @@ impl SnapshotReader {
         Ok(bytes)
     }
 
-    /// Fills a buffer, which grows only with what is really there.
+    /// Reads `length` bytes. The buffer grows as data is read, so a corrupt length cannot cause a huge allocation.
     fn read_into(&mut self, buffer: &mut Vec<u8>, length: usize, section: &str) -> Result<(), SnapshotError> {
         buffer.clear();
         buffer.reserve(length.min(BUFFER_BYTES));

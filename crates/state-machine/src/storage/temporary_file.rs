@@ -1,4 +1,4 @@
-//! Files that get their name only when they are complete.
+//! Files that are renamed to their final name only once they are complete.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -9,13 +9,13 @@ use leasehold_failpoints::failpoint;
 
 use super::files::{ignore_not_found, sync_parent};
 
-/// End of the name of a file that is not whole yet.
+/// Suffix of incomplete files.
 const SUFFIX: &str = ".tmp";
-/// Tells temporary files of one process apart.
+/// Makes temporary file names unique within the process.
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
-/// A file under a temporary name, which is removed on drop unless it got its own name. It is locked while it is
-/// written. This tells the files that ended processes have left from those that are being written.
+/// A temporary file that is removed on drop unless it was renamed. It is locked while being written, which
+/// distinguishes it from files left by exited processes.
 #[derive(Debug)]
 pub(super) struct TemporaryFile {
     path: PathBuf,
@@ -24,7 +24,7 @@ pub(super) struct TemporaryFile {
 }
 
 impl TemporaryFile {
-    /// Makes an empty file `PREFIX….tmp` in `dir`, and the directory if need be.
+    /// Creates an empty file `PREFIX….tmp` in `dir`, creating the directory if necessary.
     pub(super) fn create(dir: &Path, prefix: &str) -> io::Result<(Self, File)> {
         failpoint!("snapshot::create::before")?;
         std::fs::create_dir_all(dir)?;
@@ -37,7 +37,8 @@ impl TemporaryFile {
                 Err(error) => return Err(error),
             };
             let lock = file.lock().and_then(|()| file.try_clone()).inspect_err(|_| {
-                // This is tried again and again while there is no free file descriptor, so nothing may be left of it.
+                // The caller keeps retrying while file descriptors are exhausted, so a failed attempt must not leave a
+                // file behind.
                 let _ = std::fs::remove_file(&path);
             })?;
             failpoint!("snapshot::create::after")?;
@@ -49,7 +50,6 @@ impl TemporaryFile {
         &self.path
     }
 
-    /// Makes the content durable.
     pub(super) fn sync(&self) -> io::Result<()> {
         if failpoint!("snapshot::sync::before", step)? {
             self.lock.sync_all()?;
@@ -57,7 +57,7 @@ impl TemporaryFile {
         failpoint!("snapshot::sync::after")
     }
 
-    /// Gives the file its name, durably, as its content is. After an error it can be tried again.
+    /// Durably renames the file without syncing its content. Can be retried after an error.
     pub(super) fn rename(&self, to: &Path) -> io::Result<()> {
         failpoint!("snapshot::rename::before")?;
         if !self.renamed.load(Ordering::Relaxed) {
@@ -70,7 +70,7 @@ impl TemporaryFile {
         sync_parent(to)
     }
 
-    /// Removes the files that ended processes have left in `dir`. Files that are being written stay.
+    /// Removes the temporary files that exited processes left in `dir`. Files that are being written are kept.
     pub(super) fn remove_stale(dir: &Path, prefix: &str) -> io::Result<()> {
         for entry in std::fs::read_dir(dir)? {
             let path = entry?.path();

@@ -1,18 +1,20 @@
-//! Small batches of the checkpoint that wait for each other.
+//! Coalesces small checkpoint batches.
 //!
-//! sled writes and syncs two or three blocks for each batch, however small it is. A quiet node changes a few rows now
-//! and then, mostly the same ones. To write them each time was two thirds of what such a node wrote to its disk.
+//! sled writes and syncs two or three blocks for every batch, however small. A nearly idle node occasionally changes a
+//! few rows, usually the same ones. Writing each batch separately would account for two thirds of such a node's disk
+//! writes.
 
 use std::collections::BTreeMap;
 
 use super::RowBatch;
 
-/// So many batches wait at most. That is some seconds of a quiet node, which it applies again after a crash.
+/// Maximum number of buffered batches. On a nearly idle node this covers a few seconds, which are replayed from the log
+/// after a crash.
 const BATCHES_MAX: usize = 16;
-/// So many rows wait at most. A larger batch does not wait.
+/// Maximum number of buffered rows. Larger batches bypass the buffer.
 const ROWS_MAX: usize = 500;
 
-/// Changes that are not written yet. The last change of a row counts.
+/// Changes that have not been written yet. Only the latest change to each row is kept.
 #[derive(Debug, Default)]
 pub(super) struct WriteBuffer {
     rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
@@ -20,7 +22,7 @@ pub(super) struct WriteBuffer {
 }
 
 impl WriteBuffer {
-    /// Adds a batch. Returns what has to be written now, each as a whole and in this order.
+    /// Adds a batch. Returns the batches that must be written now, in order and each atomically.
     pub(super) fn add(&mut self, batch: RowBatch) -> impl Iterator<Item = RowBatch> + use<> {
         let (mut due, mut large) = (None, None);
         if batch.len() > ROWS_MAX {
@@ -35,13 +37,13 @@ impl WriteBuffer {
         due.into_iter().chain(large)
     }
 
-    /// All that waits, as one batch.
+    /// Removes all buffered changes and returns them as one batch.
     pub(super) fn take(&mut self) -> Option<RowBatch> {
         let Self { rows, batch_count } = std::mem::take(self);
         (batch_count > 0).then(|| rows.into_iter().collect())
     }
 
-    /// The change of this row, if one waits.
+    /// Returns the buffered change for `key`, if any.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Vec<u8>>> {
         self.rows.get(key)
     }
@@ -55,7 +57,6 @@ mod tests {
         rows.into_iter().map(|row| (row.to_be_bytes().to_vec(), Some(vec![value]))).collect()
     }
 
-    /// The changes of one batch.
     type BatchChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
     fn collect_changes(batches: impl Iterator<Item = RowBatch>) -> Vec<BatchChanges> {

@@ -1,8 +1,8 @@
-//! The table of callers, and how it changes.
+//! The table of principals.
 //!
-//! Each caller has a number that no other one ever gets, and what it takes is marked with that ([`super::owners`]). So
-//! a name that is granted again is another caller. To revoke one removes its entry and ends its waits. What it holds is
-//! not touched, so it costs the same however much that is.
+//! Each principal has an ID that is never reused, and its leases and waiters are tagged with that ID
+//! ([`super::owners`]). A name that is granted access again is therefore a new principal. Revoking a principal removes
+//! its entry and ends its waits. Its locks are not touched, so the cost does not depend on how many it holds.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,12 @@ use super::owners::PrincipalId;
 use super::restore_error::{RestoreError, inconsistent};
 use crate::{AccessEntry, TokenHash, codec};
 
-/// What holds for all callers. There is no such row before the first change of access.
+/// Cluster-wide access settings. The row does not exist until access is first changed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AccessSettings {
-    /// Nobody may do anything without a token.
+    /// Whether every request needs an access token.
     token_required: bool,
-    /// How often access has changed. New callers get their numbers from it.
+    /// Number of access changes so far. Also used to allocate principal IDs.
     version: u64,
     #[serde(skip)]
     pub(crate) dirty_state: DirtyState,
@@ -50,7 +50,7 @@ impl AccessTable {
         self.settings.as_ref().is_some_and(|settings| settings.token_required)
     }
 
-    /// Whether it matters who calls.
+    /// Returns whether access control is in use.
     pub(crate) fn is_enabled(&self) -> bool {
         !self.entries.is_empty() || self.is_token_required()
     }
@@ -63,7 +63,7 @@ impl AccessTable {
         self.entries.get(&principal_id).map(|row| &row.entry)
     }
 
-    /// A caller that is known to exist.
+    /// Returns the entry of a principal that must exist.
     pub(crate) fn expect_entry(&self, principal_id: PrincipalId) -> &AccessEntry {
         &self.entries[&principal_id].entry
     }
@@ -84,7 +84,7 @@ impl AccessTable {
         self.by_token.get(token).copied()
     }
 
-    /// All rows in order.
+    /// Iterates over all principals in ID order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (PrincipalId, &AccessEntry)> {
         self.entries.iter().map(|(principal_id, entry)| (*principal_id, &entry.entry))
     }
@@ -95,7 +95,7 @@ impl AccessTable {
         self.by_token.extend(entry.tokens.iter().map(|token| (*token, principal_id)));
     }
 
-    /// Whether an entry has a name and tokens of its own, and as many as one can have.
+    /// Returns whether the entry's name and tokens are unused and its number of tokens is valid.
     pub(super) fn is_valid_new_entry(&self, entry: &AccessEntry) -> bool {
         let has_valid_token_count = match entry.tokens.as_slice() {
             [] => entry.configured,
@@ -107,7 +107,7 @@ impl AccessTable {
         has_valid_token_count && !self.by_name.contains_key(&entry.name) && entry.tokens.iter().all(is_new)
     }
 
-    /// Adds a row that is read back.
+    /// Adds a row read from a checkpoint or snapshot.
     pub(super) fn restore(&mut self, principal_id: PrincipalId, entry: AccessEntry) -> Result<(), RestoreError> {
         if principal_id == 0 || !self.is_valid_new_entry(&entry) {
             return Err(inconsistent(format!(
@@ -120,7 +120,7 @@ impl AccessTable {
         Ok(())
     }
 
-    /// Checks what no single row can show.
+    /// Checks invariants that span several rows.
     pub(crate) fn check_consistency(&self) -> Result<(), RestoreError> {
         match self.entries.last_key_value() {
             Some((last, _)) if *last > self.version() => {
@@ -130,7 +130,7 @@ impl AccessTable {
         }
     }
 
-    /// Counts a change, and sets whether everybody needs a token. Returns the number of the change.
+    /// Increments the version and sets whether a token is required. Returns the new version.
     pub(super) fn record_change(&mut self, required: bool, tracker: &mut ChangeTracker) -> PrincipalId {
         let new = || AccessSettings {
             dirty_state: tracker.record_insert(RowKey::AccessSettings),
@@ -153,7 +153,7 @@ impl AccessTable {
         );
     }
 
-    /// Replaces an entry by one of the same name. None removes it.
+    /// Replaces an entry with one of the same name, or removes it if `new` is `None`.
     pub(super) fn replace(&mut self, principal_id: PrincipalId, new: Option<AccessEntry>, tracker: &mut ChangeTracker) {
         self.record_change(self.is_token_required(), tracker);
         let PrincipalRow { entry: old, dirty_state } =

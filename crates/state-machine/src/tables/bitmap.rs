@@ -1,4 +1,4 @@
-//! Sets of numbers at one bit each, for numbers that come in about ascending order. Neighbours share a row.
+//! A sparse bitmap for numbers that are inserted in roughly ascending order. Adjacent numbers share a row.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,6 @@ use super::change_tracker::{ChangeTracker, DirtyState};
 use super::keys::RowKey;
 use crate::codec;
 
-/// Numbers whose bits share a row.
 pub(super) const BITS_PER_ROW: u64 = 1_024;
 
 #[derive(Debug, Default)]
@@ -16,7 +15,7 @@ pub(super) struct BitmapRow {
 }
 
 impl BitmapRow {
-    /// The numbers whose bits are set, in order, if this is row number `row`.
+    /// Iterates over the numbers whose bits are set, in ascending order. `row` is the index of this row.
     pub(super) fn set_bits(&self, row: u64) -> impl Iterator<Item = u64> + '_ {
         let set = (0..BITS_PER_ROW).filter(|offset| self.bits[word_index(*offset)] & bit_mask(*offset) != 0);
         set.map(move |offset| row * BITS_PER_ROW + offset)
@@ -31,7 +30,7 @@ fn bit_mask(number: u64) -> u64 {
     1 << (number % 64)
 }
 
-/// The key of a row must determine `number / NUMBERS_PER_ROW`.
+/// A set of numbers. The key of a row must determine `number / NUMBERS_PER_ROW`.
 #[derive(Debug, Default)]
 pub(super) struct Bitmap<K>(pub(super) BTreeMap<K, BitmapRow>);
 
@@ -47,7 +46,7 @@ impl<K: Copy + Ord> Bitmap<K> {
         bits[word_index(number)] |= bit_mask(number);
     }
 
-    /// Forgets the first rows while they are old, at most `max`.
+    /// Removes up to `max` expired rows from the front.
     pub(super) fn prune(
         &mut self,
         max: usize,

@@ -1,12 +1,12 @@
-//! Which rows changed, and the state hash over all rows.
+//! Tracks changed rows and maintains the state hash.
 //!
-//! The hash is the sum of the hashes of all rows, each as it was when it was last counted. The first change after that
-//! puts the row on a list. If it is also the first change since the checkpoint, the ledger notes the hash of the row as
-//! it was. Settling replaces the old hashes of the listed rows in the sum, and keeps the encoded rows for the
-//! checkpoint.
+//! The state hash is the sum of all row hashes, each as of the last time the row was hashed. The first change after
+//! that puts the row on the dirty list. If it is also the first change since the checkpoint, the tracker records the
+//! hash of the old value. Hashing the dirty rows replaces their old hashes in the sum and keeps the encoded rows for
+//! the next checkpoint.
 //!
-//! Each row carries a [`DirtyState`], which says what the ledger knows of it. So most changes look nothing up. A row that
-//! comes and goes before the next settling costs no more than its place on the list.
+//! Each row stores its own [`Stamp`], so most changes need no lookup. A row that is inserted and removed before it is
+//! ever hashed costs only a temporary entry in the dirty list.
 
 use std::hash::Hasher;
 use std::num::NonZeroU64;
@@ -17,10 +17,9 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 use super::keys::RowKey;
 use crate::containers::table::Table;
 
-/// These never change: the hash must be the same in every build and on every platform.
+/// Must never change: the hash has to be identical across builds and platforms.
 const HASH_KEYS: (u64, u64) = (0x6c65_6173_6568_6f6c, 0x6420_726f_7720_6831);
 
-/// Hash of one row.
 pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     let mut hasher = SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1);
     hasher.write(&(key.len() as u64).to_le_bytes());
@@ -30,29 +29,29 @@ pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     hasher.finish128().as_u128()
 }
 
-/// Never 0, so that an optional hash takes no more room.
+/// Nonzero so that `Option<BodyHash>` needs no extra space.
 pub(crate) type BodyHash = NonZeroU64;
 
-/// Hash of an acquire's body. Rows contain it, so it never changes either.
+/// Hashes the body of an acquire. The hash is stored in rows, so the algorithm must never change.
 pub(super) fn body_hash(body: &[u8]) -> BodyHash {
     let hash = sip::SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1).hash(body);
     BodyHash::new(hash).unwrap_or(BodyHash::MIN)
 }
 
-/// The same for a body that only this caller may send again.
+/// Like `body_hash`, but includes the principal, so that only the same principal can retry the request.
 pub(crate) fn salted_body_hash(mut body: Vec<u8>, principal_id: Option<u64>) -> BodyHash {
     principal_id.into_iter().for_each(|principal_id| body.extend_from_slice(&principal_id.to_le_bytes()));
     body_hash(&body)
 }
 
-/// What the ledger knows of a row. By default the row is as it is in the checkpoint. Otherwise this is [`DIRTY_BIT`] with
-/// a place, or the number of the checkpoint after which the row was counted again.
+/// The tracking state of a row. The default means unchanged since the checkpoint. Otherwise it is either [`LISTED`]
+/// plus an index, or the number of the checkpoint after which the row was last hashed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DirtyState(u32);
 
-/// The row changed since it was counted. The low bits are its place on the list of such rows.
+/// Set if the row has changed since it was last hashed. The low bits hold its index in the dirty list.
 const DIRTY_BIT: u32 = 1 << 31;
-/// The row is listed, and was never counted.
+/// Set if the row is dirty and has never been hashed.
 const NEW_BIT: u32 = 1 << 30;
 
 impl DirtyState {
@@ -69,10 +68,10 @@ impl DirtyState {
     }
 }
 
-/// For so many places, a list keeps its memory when it is settled.
+/// Maximum capacity that the dirty list keeps after it is drained.
 const DIRTY_LIST_CAPACITY_MAX: usize = 4_096;
 
-/// What a row adds to the sums over all rows.
+/// A row's contribution to the state hash and the total size.
 #[derive(Debug, Clone, Copy, Default)]
 struct RowDigest {
     hash: u128,
@@ -95,27 +94,26 @@ impl RowDigest {
 
 #[derive(Debug)]
 struct TrackedChange {
-    /// The checkpoint contains the row.
+    /// Whether the checkpoint contains the row.
     in_checkpoint: bool,
-    /// What the row adds to the sum. Nothing if there is no such row.
+    /// Zero if the row does not exist.
     digest: RowDigest,
-    /// The row as it was last counted. None: it was removed.
+    /// The row as it was last hashed, or `None` if it was removed.
     encoded: Option<Vec<u8>>,
 }
 
-/// See the documentation of this module.
 #[derive(Debug)]
 pub(crate) struct ChangeTracker {
     total: RowDigest,
-    /// The number of the last checkpoint.
     checkpoint_number: u32,
-    /// Rows that were counted once and changed since the last checkpoint.
+    /// Rows that have been hashed at least once and have changed since the last checkpoint.
     changes: Table<RowKey, TrackedChange>,
-    /// Rows that changed since they were counted. None: the row was removed before it was ever counted.
+    /// Rows that have changed since they were last hashed. `None` marks a row that was removed before it was ever
+    /// hashed.
     dirty_keys: Vec<Option<RowKey>>,
-    /// Free places on that list, which are used again.
+    /// Reusable indexes in `listed`.
     free_indexes: Vec<u32>,
-    /// How many rows were never counted.
+    /// Number of rows that have never been hashed.
     new_row_count: usize,
 }
 
@@ -132,17 +130,17 @@ impl Default for ChangeTracker {
     }
 }
 
-/// What settling finds for a row on the list.
+/// The result of looking up a key from the dirty list.
 pub(crate) enum DirtyRow {
     Removed,
-    /// It was settled already, because it is on the list twice.
+    /// The key appears in the list twice and has already been handled.
     AlreadyHashed,
-    /// The row as it is now.
+    /// The row's current encoding.
     Changed(Vec<u8>),
 }
 
 impl ChangeTracker {
-    /// Notes a new row. Returns the stamp that it is to carry.
+    /// Records a new row. Returns the state that the caller must store in the row.
     #[must_use]
     pub(super) fn record_insert(&mut self, key: RowKey) -> DirtyState {
         self.new_row_count += 1;
@@ -159,8 +157,8 @@ impl ChangeTracker {
         index.expect("the list is settled long before")
     }
 
-    /// Notes that a row changes. Returns the stamp that it is to carry. `before` encodes the row as it was, and is
-    /// called only at the first change since the checkpoint.
+    /// Records that a row is about to change. Returns the state that the caller must store in the row. `encode_old`
+    /// encodes the old value, and is called only for the first change since the checkpoint.
     #[must_use]
     pub(super) fn record_update(
         &mut self,
@@ -178,7 +176,7 @@ impl ChangeTracker {
         DirtyState(DIRTY_BIT | self.push_dirty(key))
     }
 
-    /// Notes that a row was removed. `before` is as in [`Self::record_update`].
+    /// Records that a row was removed. See [`Self::note_change`] for `encode_old`.
     pub(super) fn record_removal(
         &mut self,
         dirty_state: DirtyState,
@@ -197,7 +195,7 @@ impl ChangeTracker {
         } else if let Some(change) = self.changes.find(&key)
             && !self.changes.value_at(change).in_checkpoint
         {
-            // It was added after the checkpoint, so the next one has nothing to write.
+            // The row was inserted after the last checkpoint, so the next one has nothing to write.
             self.total.remove(self.changes.remove_at(change).value.digest);
             return;
         }
@@ -210,12 +208,13 @@ impl ChangeTracker {
         self.changes.insert_new(key.clone(), change);
     }
 
-    /// How many rows changed since the last checkpoint.
+    /// Returns the number of rows changed since the last checkpoint.
     pub(crate) fn changed_row_count(&self) -> usize {
         self.changes.len() + self.new_row_count
     }
 
-    /// Updates the sum. `find` looks up a row on the list, and puts the given stamp on it.
+    /// Hashes the dirty rows and returns the updated sum. `find` must look up a dirty row and store the given state in
+    /// it.
     pub(super) fn hash_dirty_rows(&mut self, mut find: impl FnMut(&RowKey, DirtyState) -> DirtyRow) -> u128 {
         let mut dirty_keys = std::mem::take(&mut self.dirty_keys);
         for key in dirty_keys.drain(..).flatten() {
@@ -231,7 +230,7 @@ impl ChangeTracker {
                     self.total.remove(change.digest);
                     (change.digest, change.encoded) = (digest, encoded);
                 }
-                // It came and went.
+                // The row was inserted and removed before it was ever hashed.
                 None if encoded.is_none() => continue,
                 None => drop(self.changes.insert_new(key, TrackedChange { in_checkpoint: false, digest, encoded })),
             }
@@ -244,17 +243,17 @@ impl ChangeTracker {
         self.total.hash
     }
 
-    /// Keys and values of all rows, in bytes, as they were last counted.
+    /// Returns the total size of all keys and values as of when they were last hashed.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.total.bytes
     }
 
-    /// How many changed rows settling would encode.
     pub(super) fn dirty_row_count(&self) -> usize {
         self.dirty_keys.len() - self.free_indexes.len()
     }
 
-    /// The sum as [`Self::settle`] would update it. `value` encodes a row as it is now.
+    /// Returns the sum that [`Self::settle`] would compute, without changing anything. `value` returns a row's current
+    /// encoding.
     pub(super) fn peek_hash(&self, value: impl Fn(&RowKey) -> Option<Vec<u8>>) -> u128 {
         let mut dirty_keys: Vec<&RowKey> = self.dirty_keys.iter().flatten().collect();
         dirty_keys.sort_unstable();
@@ -266,26 +265,26 @@ impl ChangeTracker {
         })
     }
 
-    /// Takes the changes since the last checkpoint. They must be settled.
+    /// Takes the changes since the last checkpoint. All dirty rows must have been hashed.
     pub(super) fn take_changes(&mut self) -> ChangedRows {
         assert!(self.dirty_keys.is_empty(), "all rows are settled");
-        // The numbers begin again after some twenty years of checkpoints.
+        // The number wraps around after about twenty years of checkpoints.
         self.checkpoint_number = self.checkpoint_number % (DIRTY_BIT - 1) + 1;
         ChangedRows(std::mem::take(&mut self.changes))
     }
 
-    /// Counts a row that was read from a checkpoint or a snapshot.
+    /// Adds a row read from a checkpoint or snapshot to the totals.
     pub(super) fn record_restored(&mut self, key: &[u8], value: &[u8]) {
         self.total.add(RowDigest::from_row(key, value));
     }
 }
 
-/// Changes that were taken from the ledger.
+/// The rows that changed between two checkpoints.
 #[derive(Debug)]
 pub(crate) struct ChangedRows(Table<RowKey, TrackedChange>);
 
 impl ChangedRows {
-    /// `(key, value)` in the order of keys. No value: the row was removed.
+    /// Returns `(key, value)` pairs in key order. A value of `None` means that the row was removed.
     pub(crate) fn into_rows(self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
         let rows = self.0.into_sorted().into_iter();
         rows.map(|(key, change)| (key.to_bytes(), change.encoded))

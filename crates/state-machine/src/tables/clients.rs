@@ -1,4 +1,4 @@
-//! The rows of clients: their requests, and the marks of their instances.
+//! Updates the per-client rows: requests and the low-water marks of client instances.
 
 use super::deadlines::ExpiryItem;
 use super::details::Extras;
@@ -11,7 +11,7 @@ use crate::containers::table::Row;
 use crate::{FencingToken, LogTime, RequestId};
 
 impl Tables {
-    /// Stores what is known of a request now, and returns its slot.
+    /// Inserts or updates a request, and returns its slot.
     pub(crate) fn upsert_request(&mut self, id: RequestId, mut request: Request) -> SlotId {
         if let Some(slot) = self.requests.find(&id) {
             self.update_request(slot, request);
@@ -22,7 +22,7 @@ impl Tables {
         self.requests.insert_new(id, request)
     }
 
-    /// The same for a request that gets grants with these details.
+    /// Like `put_request`, but also stores the details if the request's grants share them.
     pub(crate) fn upsert_granted_request(&mut self, id: RequestId, request: Request, details: &Extras) -> SlotId {
         let slot = self.upsert_request(id, request);
         if details.is_shared {
@@ -31,7 +31,6 @@ impl Tables {
         slot
     }
 
-    /// The same for a request that is known already.
     pub(crate) fn update_request(&mut self, slot: SlotId, mut request: Request) {
         let Row { key: id, value: old } = self.requests.row_mut(slot);
         let before = || old.encode(self.shared_details.get(id));
@@ -52,7 +51,7 @@ impl Tables {
         }
     }
 
-    /// Sets the client whose rows are looked up next.
+    /// Caches the slots of `client` to speed up subsequent lookups.
     pub(crate) fn set_current_client(&mut self, client: u64) {
         self.requests.set_current_client(client);
         self.current_instance = self.find_instance(client).unwrap_or_default();
@@ -62,7 +61,7 @@ impl Tables {
         self.instances.find_with_hint(self.current_instance, &client)
     }
 
-    /// Keeps the mark of an instance, and returns the mark before.
+    /// Raises the low-water mark of an instance and extends its retention. Returns the previous mark.
     pub(crate) fn upsert_instance(&mut self, client: u64, low_water_mark: u64, until: LogTime) -> u64 {
         if let Some(slot) = self.find_instance(client) {
             let instance = &mut self.instances.row_mut(slot).value;
@@ -73,7 +72,7 @@ impl Tables {
             );
             let before = instance.low_water_mark;
             instance.low_water_mark = before.max(low_water_mark);
-            // This only grows. So the index of deadlines is corrected when the old deadline is reached.
+            // `until` only increases, so the deadline index is updated lazily when the old deadline is reached.
             instance.until = until;
             return before;
         }
@@ -90,13 +89,13 @@ impl Tables {
         self.deadlines.remove(instance.indexed_deadline, ExpiryItem::Instance(client));
     }
 
-    /// Counts a grant that a request has lost. Returns its first token if that was the last one.
+    /// Records that one of a request's grants has ended. Returns the request's first token if no grants remain.
     pub(crate) fn decrement_live_grants(&mut self, slot: SlotId) -> Option<FencingToken> {
         let state = &mut self.requests.row_mut(slot).value.state;
         let RequestState::Granted { first_token, live_grant_count, .. } = state else {
             unreachable!("a grant is of a granted request")
         };
-        // This is not stored, so the ledger need not know.
+        // This count is not stored, so the change need not be tracked.
         *live_grant_count -= 1;
         (*live_grant_count == 0).then_some(*first_token)
     }

@@ -1,8 +1,8 @@
-//! The index of everything that can expire, in the order of deadlines.
+//! An index of everything that can expire, ordered by deadline.
 //!
-//! A renewed item is moved in the index only when its old deadline is reached. Every request renews the mark of its
-//! client, and a session is kept alive three times in its ttl, so this saves most moves. The indexed deadline can be
-//! too early, but never too late. An item remembers under which deadline it is indexed.
+//! A renewed item is moved only when its old deadline is reached. This avoids most moves, because every request renews
+//! its client's low-water mark and a session is renewed three times per TTL. An indexed deadline can therefore be too
+//! early, but never too late. Each renewable item stores the deadline under which it is indexed.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fmt;
@@ -11,15 +11,15 @@ use super::keys::WaiterId;
 use crate::containers::small_map::SmallMap;
 use crate::{LeaseId, LogTime, RequestId};
 
-/// An item that expires. Of several with the same deadline, the kind decides, then the id.
+/// An item that can expire. Items with the same deadline are ordered by variant, then by ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ExpiryItem {
-    /// The two halves of a lease id. They need less alignment than a `u128`, which keeps the index small.
+    /// The two halves of a lease ID. They need less alignment than a `u128`, which keeps the index small.
     Lease(u64, u64),
     Waiter(WaiterId),
     Request(RequestId),
     Instance(u64),
-    /// The number of a lock-delay. They are numbered as they begin.
+    /// A lock delay, identified by a number assigned when it starts.
     Delay(u64),
 }
 
@@ -29,15 +29,15 @@ impl ExpiryItem {
     }
 }
 
-/// Items of one kind by deadline.
+/// Items of one kind, ordered by deadline.
 #[derive(Debug)]
 struct DeadlineQueue<T> {
     by_deadline: BTreeMap<LogTime, SmallMap<T>>,
-    /// The first key, because it is asked for very often.
+    /// Cached first key of `by_time`, which is read very often.
     earliest: LogTime,
 }
 
-/// No item has this deadline.
+/// Sentinel for an empty queue. No item has this deadline.
 const NEVER: LogTime = LogTime(u64::MAX);
 
 impl<T> Default for DeadlineQueue<T> {
@@ -66,7 +66,7 @@ impl<T: Copy + Ord + fmt::Debug> DeadlineQueue<T> {
         }
     }
 
-    /// The first item, if it has this deadline.
+    /// Returns the first item if it has this deadline.
     fn first_at(&self, deadline: LogTime) -> Option<T> {
         if self.earliest == deadline { self.by_deadline.first_key_value()?.1.first_key() } else { None }
     }
@@ -74,7 +74,7 @@ impl<T: Copy + Ord + fmt::Debug> DeadlineQueue<T> {
 
 #[derive(Debug, Default)]
 pub(crate) struct DeadlineIndex {
-    /// Leases that are no sessions, by number. There can be a million of them.
+    /// Keyed by the 64-bit lease number, because there can be a million of these.
     non_session_leases: DeadlineQueue<u64>,
     /// Ended requests. There can be millions of them.
     requests: DeadlineQueue<RequestId>,
@@ -98,7 +98,7 @@ impl DeadlineIndex {
         }
     }
 
-    /// Moves an item from one deadline to another. None: it has no deadline.
+    /// Moves an item from one deadline to another. `None` means no deadline.
     pub(super) fn reschedule(&mut self, before: Option<LogTime>, after: Option<LogTime>, item: ExpiryItem) {
         if before == after {
             return;
@@ -116,10 +116,10 @@ impl DeadlineIndex {
         (earliest != NEVER).then_some(earliest)
     }
 
-    /// The first item, with its indexed deadline.
+    /// Returns the first item and its indexed deadline.
     pub(crate) fn first(&self) -> Option<(LogTime, ExpiryItem)> {
         let earliest = self.earliest()?;
-        // Sessions have greater ids.
+        // Non-session leases sort first, because sessions have higher IDs.
         let item =
             self.non_session_leases.first_at(earliest).map(|number| ExpiryItem::Lease(0, number)).or_else(|| {
                 let request = self.requests.first_at(earliest).map(ExpiryItem::Request);

@@ -1,4 +1,4 @@
-//! What most grants do without. A claim has the same, and passes it on to its grants.
+//! Optional grant fields that most grants do not use. A claim has the same fields and passes them on to its grants.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_SHARED_DETAILS};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Details {
     pub(crate) metadata: String,
-    /// The task of the session.
+    /// The task within the session.
     pub(crate) actor: Option<String>,
     pub(crate) lock_delay_ms: u64,
-    /// The version of the value.
+    /// Version of `value`.
     pub(crate) version: u64,
     pub(crate) value: Vec<u8>,
-    /// The name of the principal that asked. It outlasts a revocation.
+    /// Name of the requesting principal. Kept even after the principal is revoked.
     pub(crate) principal: String,
-    /// The row of the request has the fixed fields, and the rows of its grants leave them out.
+    /// Whether the fixed fields are stored once in the request's row and omitted from the rows of its grants.
     pub(crate) is_shared: bool,
 }
 
@@ -45,8 +45,8 @@ impl Details {
     }
 }
 
-/// [`Details`] that take no memory if they are the defaults. The grants of one request share them until one gets
-/// another value: a request can have 64 locks and 5 KB of them.
+/// [`Details`] that need no allocation when all fields have default values. The grants of one request share them
+/// copy-on-write, because a request can have 64 locks and 5 KB of details.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Extras(Option<Arc<Details>>);
 
@@ -74,7 +74,7 @@ impl Extras {
         (details.version, details.value, details.is_shared) = (version, value.into(), false);
     }
 
-    /// The same for a grant that gets another request.
+    /// Clears `is_shared`, for a grant that moves to another request.
     pub(crate) fn into_unshared(mut self) -> Self {
         if self.is_shared {
             self.to_mut().is_shared = false;
@@ -82,7 +82,7 @@ impl Extras {
         self
     }
 
-    /// These added fields with the fixed fields of `other`.
+    /// Combines the extension fields of `self` with the fixed fields of `other`.
     pub(super) fn with_fixed_fields(&self, other: &Details) -> Self {
         let Details { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
         let (principal, is_shared) = (self.principal.clone(), self.is_shared);

@@ -1,11 +1,11 @@
-//! Finds what is due.
+//! Finds items whose deadline has passed.
 
 use super::deadlines::ExpiryItem;
 use super::schema::Tables;
 use crate::{LeaseId, LogTime};
 
 impl Tables {
-    /// The first item that is due at `now`. Renewed items before it get their new place in the index.
+    /// Returns the first item that is due at `now`, reindexing any renewed items ahead of it.
     pub(crate) fn first_due(&mut self, now: LogTime) -> Option<ExpiryItem> {
         while self.deadlines.earliest().is_some_and(|earliest| earliest < now) {
             if !self.reindex_first() {
@@ -15,7 +15,7 @@ impl Tables {
         None
     }
 
-    /// Moves the first item of the index if it was renewed, and returns whether it was.
+    /// Moves the first item to its current deadline if it was renewed. Returns whether it moved.
     fn reindex_first(&mut self) -> bool {
         let Some((old_deadline, item)) = self.deadlines.first() else { return false };
         let (deadline, indexed_deadline) = match item {

@@ -1,12 +1,12 @@
-//! What is remembered of grants and leases that have ended.
+//! Records of ended grants and leases.
 //!
-//! Releases are the most frequent ends, so they cost one bit each. A row for each released lease, found by hash, would
-//! be fetched from memory again only to be forgotten, which takes an eighth of the time of `apply`.
+//! Most grants and leases end by release, so a release is recorded as a single bit. A hashed row per released lease
+//! would have to be fetched from memory again just to be pruned, which takes an eighth of the time in `apply`.
 //!
-//! Released leases are kept for at least as many leases as other ends. Released tokens are kept for as long as the
-//! release may be sent again: its sender must hear that it worked, however many holders the lock has had since. These
-//! are forgotten by log time, because a lock can be released long after its token was made, and a million others in the
-//! next minute. So there is a set of rows for each period.
+//! Released leases are retained for at least as many subsequent leases as other end records. Released tokens are
+//! retained for as long as the release may be retried, because the retry must report success however many holders the
+//! lock has had since. They are pruned by log time rather than by token: a lock can be released long after its token
+//! was issued, and a million others within the next minute. Each retention period therefore has its own set of rows.
 
 use super::bitmap::BITS_PER_ROW;
 use super::keys::{LockKey, ReleasedTokensKey, RowKey, SequenceNumber};
@@ -15,10 +15,10 @@ use super::schema::Tables;
 use crate::codec::tail;
 use crate::{FencingToken, LeaseId, LossReason, REQUEST_RETENTION_MS};
 
-/// How many old rows of tokens a release forgets. With more than one, there are ever fewer of them.
+/// Maximum number of expired token rows that a release prunes. More than one, so that pruning outpaces insertion.
 const PRUNED_ROWS_PER_RELEASE: usize = 2;
 
-/// Whether a row of released leases is kept: until `max` leases were made after those of the row.
+/// Returns whether a row of released leases is retained, which it is until `max` newer leases have been created.
 fn is_retained(row: u64, next_lease: u64, max: usize) -> bool {
     (row + 1).saturating_mul(BITS_PER_ROW).saturating_add(max as u64) > next_lease
 }
@@ -29,7 +29,7 @@ impl Tables {
         self.header.next_sequence - 1
     }
 
-    /// Remembers why a lock was lost, and forgets the oldest loss beyond `max`.
+    /// Records why a lock was lost, and evicts the oldest record if there are more than `max`.
     pub(crate) fn record_loss(
         &mut self,
         lock: LockKey,
@@ -60,13 +60,13 @@ impl Tables {
         }
     }
 
-    /// The row of bits for a lease, if its release is remembered there. Those of sessions are not.
+    /// Returns the bitmap row for a lease's release, or `None` if the lease is a session or too old.
     fn released_lease_row(&self, lease: LeaseId, max: usize) -> Option<u64> {
         let row = lease.0 as u64 / BITS_PER_ROW;
         (!lease.is_session() && is_retained(row, self.header.next_lease, max)).then_some(row)
     }
 
-    /// Remembers why a lease ended, and forgets the oldest ends beyond `max`.
+    /// Records why a lease ended, and evicts the oldest records beyond `max`.
     pub(crate) fn record_lease_end(&mut self, lease: LeaseId, reason: LossReason, max: usize) {
         if reason == LossReason::Released
             && let Some(row) = self.released_lease_row(lease, max)
@@ -84,7 +84,7 @@ impl Tables {
         }
     }
 
-    /// Why a lease ended, if that is remembered.
+    /// Returns why a lease ended, if that is still on record.
     pub(crate) fn lease_end_reason(&self, lease: LeaseId, max: usize) -> Option<LossReason> {
         let released = || {
             self.released_lease_row(lease, max).is_some_and(|row| self.released_leases.contains(row, lease.0 as u64))
@@ -92,12 +92,12 @@ impl Tables {
         self.lease_ends.get(lease).map(|end| end.reason).or_else(|| released().then_some(LossReason::Released))
     }
 
-    /// The current period. What happened [`REQUEST_RETENTION_MS`] ago belongs to this one or to the one before.
+    /// Returns the current period. Anything within the last [`REMEMBER_MS`] falls in this period or the previous one.
     pub(super) fn retention_period(&self) -> u64 {
         self.now().0 / REQUEST_RETENTION_MS
     }
 
-    /// Remembers that a grant was released, and forgets some rows that are too old.
+    /// Records that a grant was released, and prunes a few expired rows.
     pub(crate) fn record_released_token(&mut self, token: FencingToken) {
         let key = ReleasedTokensKey { period: self.retention_period(), row: token.0 / BITS_PER_ROW };
         let is_expired = |old: ReleasedTokensKey| old.period + 1 < key.period;

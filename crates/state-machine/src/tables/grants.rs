@@ -1,4 +1,4 @@
-//! Changes grants, and the locks that they hold.
+//! Updates grants and the locks that they hold.
 
 use std::collections::btree_map::Entry;
 
@@ -10,28 +10,26 @@ use crate::containers::table::Row;
 use crate::{FencingToken, LeaseId};
 
 impl Tables {
-    /// The name of a lock, in the allocation that the table of locks has for it.
+    /// Returns the lock table's copy of the key, if any, to share its allocation.
     pub(crate) fn intern_lock(&self, lock: LockKey) -> LockKey {
         self.locks.interned_name(&lock).cloned().unwrap_or(lock)
     }
 
-    /// The lock of a grant.
     pub(crate) fn lock_of(&self, grant: &Grant) -> &LockKey {
         self.locks.name_at(grant.slots.lock)
     }
 
-    /// The lease of a grant.
     pub(crate) fn lease_of(&self, grant: &Grant) -> &Row<LeaseId, Lease> {
         self.leases.row(grant.slots.lease)
     }
 
-    /// Adds a grant, which names the slots of its lease and its request.
+    /// Inserts a grant. Its lease and request slots must already be set.
     pub(crate) fn insert_grant(&mut self, token: FencingToken, lock: &LockKey, mut grant: Grant) {
         grant.dirty_state = self.tracker.record_insert(RowKey::Grant(token));
         self.index_grant(token, lock, grant);
     }
 
-    /// `insert_grant` without the ledger, for rows that are read back.
+    /// Like `insert_grant`, but without change tracking. Also used for restored rows.
     pub(super) fn index_grant(&mut self, token: FencingToken, lock: &LockKey, mut grant: Grant) {
         grant.slots.lock = self.locks.update_or_insert(lock, |lock| lock.add_holder(token, grant.mode));
         let Row { key: lease, value } = self.leases.row_mut(grant.slots.lease);
@@ -59,7 +57,6 @@ impl Tables {
         grant
     }
 
-    /// Changes the value of a grant.
     pub(crate) fn set_value(&mut self, token: FencingToken, version: u64, value: &[u8]) {
         let slot = self.grants.find(&token).expect("a grant whose value is set exists");
         let grant = &mut self.grants.row_mut(slot).value;

@@ -1,4 +1,4 @@
-//! Keys of the tables, in memory and as bytes of rows.
+//! Row keys, in memory and in encoded form.
 
 use std::borrow::Borrow;
 use std::cell::RefCell;
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FencingToken, LeaseId, RequestId};
 
-/// Namespace and name of a lock, in one shared allocation behind one word. Neither contains a control character, so a
-/// NUL between them keeps the order by namespace, then by name.
+/// The namespace and name of a lock, in one shared allocation behind a thin pointer. Neither contains control
+/// characters, so a NUL separator makes keys sort by namespace, then by name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct LockKey(ArcStr);
 
@@ -20,7 +20,7 @@ impl LockKey {
         Self::with_key_str(namespace, name, |text| Self(text.into()))
     }
 
-    /// Puts the text of a key together without an allocation. Tables find a row by this text, too.
+    /// Passes the key string to `callback` without allocating. The string can be used for table lookups.
     pub(super) fn with_key_str<T>(namespace: &str, name: &str, callback: impl FnOnce(&str) -> T) -> T {
         thread_local! {
             static TEXT: RefCell<String> = const { RefCell::new(String::new()) };
@@ -77,25 +77,25 @@ impl fmt::Debug for LockKey {
     }
 }
 
-/// The number of a waiter in log order. It decides the order of every queue.
+/// The sequence number of a waiter in log order, which determines the order of every queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct WaiterId(pub(crate) u64);
 
-/// The age of a loss, or of the end of a lease. They are numbered together as they come.
+/// Orders loss records and lease end records, which share one counter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SequenceNumber(pub(crate) u64);
 
-/// The period of a release, and the row of its token within it. The oldest period comes first.
+/// The retention period of a release, and the bitmap row of its token. The oldest period sorts first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ReleasedTokensKey {
     pub(crate) period: u64,
     pub(crate) row: u64,
 }
 
-/// Names one row of the tables. Keys are ordered like their bytes.
+/// Identifies a row. Keys sort in the same order as their encoded bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RowKey {
-    /// All limits of a namespace: see [`super::own_limits`].
+    /// A full set of limits for a namespace. See [`super::own_limits`].
     AllLimits(Arc<str>),
     Lease(LeaseId),
     Grant(FencingToken),
@@ -104,38 +104,38 @@ pub(crate) enum RowKey {
     Instance(u64),
     /// See [`super::losses`].
     Loss(SequenceNumber),
-    /// Several ends of leases: see [`super::lease_ends`].
+    /// A chunk of lease end records. See [`super::lease_ends`].
     LeaseEnds(u64),
     Delay(LockKey),
-    /// Leases that were given back: see [`super::ends`].
+    /// A bitmap row of released leases. See [`super::ends`].
     ReleasedLeases(u64),
-    /// Some limits of a namespace: see [`super::own_limits`].
+    /// Individual limit overrides for a namespace. See [`super::own_limits`].
     LimitOverrides(Arc<str>),
-    /// Grants that were released: see [`super::ends`].
+    /// A bitmap row of released tokens. See [`super::ends`].
     ReleasedTokens(ReleasedTokensKey),
-    /// The only row of its table.
+    /// A singleton row.
     RestoreRecord,
-    /// A caller, by its number: see [`super::access`].
+    /// Keyed by principal ID. See [`super::access`].
     Principal(u64),
-    /// The only row of its table: see [`super::access`].
+    /// A singleton row. See [`super::access`].
     AccessSettings,
-    /// Which caller a lease belongs to: see [`super::owners`].
+    /// The principal that owns a lease. See [`super::owners`].
     LeaseOwner(LeaseId),
-    /// The same for a waiter.
+    /// The principal that owns a waiter.
     WaiterOwner(WaiterId),
 }
 
-/// Key of the header row: before all others.
+/// Key of the header row, which sorts before all other keys.
 pub const HEADER_KEY: &[u8] = &[0];
 
-/// The most rows of a group. Their numbers differ only in the low bits.
+/// Maximum number of rows in a page. Their keys differ only in the low bits.
 pub(crate) const ROWS_PER_PAGE: u8 = 16;
 
-/// The group of a row, and the place of the row in it. Groups are ordered like their rows. None: the row is in no
-/// group.
+/// Returns the key of a row's page and the row's position in it, or `None` if the row is not paged. Pages sort in the
+/// same order as their rows.
 ///
-/// Leases, grants, waiters, requests and losses are numbered as they come. Neighbours mostly change and go together, so
-/// a store does less work if it keeps a group under one key.
+/// Leases, grants, waiters, requests and losses are numbered sequentially. Adjacent rows are usually updated and
+/// removed together, so storing them under one key saves work.
 pub(crate) fn page_position(key: &[u8]) -> Option<(Vec<u8>, u8)> {
     let length = match key.first()? {
         2 | 5 | 16 => 1 + 16,
@@ -149,14 +149,14 @@ pub(crate) fn page_position(key: &[u8]) -> Option<(Vec<u8>, u8)> {
     Some((page_key, position))
 }
 
-/// Identifies the group of a request's row. None: the key is not that of a request.
+/// Returns the page of a request row, or `None` if `key` is not a request key.
 pub(crate) fn request_page(key: &[u8]) -> Option<(u64, u64)> {
     let (client, counter) = parse_pair(key.strip_prefix(&[5])?)?;
     Some((client, counter / u64::from(ROWS_PER_PAGE)))
 }
 
 impl RowKey {
-    /// The tag of the table, then the key in a form that keeps the order: integers big endian, text as it is.
+    /// Encodes the table's tag followed by the key in an order-preserving form: big-endian integers and raw strings.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         match self {
             Self::AllLimits(namespace) => tagged_key(1, namespace.as_bytes()),
@@ -179,7 +179,7 @@ impl RowKey {
         }
     }
 
-    /// The key that these bytes stand for. None: no key has these bytes.
+    /// Decodes a key. Returns `None` if the bytes are not a valid key.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (&tag, key) = bytes.split_first()?;
         Some(match tag {

@@ -1,9 +1,9 @@
-//! Why leases ended, for the youngest ends.
+//! Records why the most recently ended leases ended.
 //!
-//! The ends of 128 ages share a row. With a row for each, every release would change two rows, because an end pushes
-//! the oldest one out. Checkpoints would then take 36 % of a follower's CPU, and `apply` 32 %. Leases that were given
-//! back need even less ([`super::ends`]). With both, longer pauses between checkpoints and mimalloc, a lock and its
-//! release through a follower take 69 µs of CPU on three nodes together, and 155 µs without.
+//! Each row covers 128 sequence numbers. With one row per record, every release would change two rows, because a new
+//! record evicts the oldest. Checkpoints would then use 36% of a follower's CPU, and `apply` 32%. Released leases are
+//! stored even more compactly ([`super::ends`]). With both optimizations, longer checkpoint intervals and mimalloc, an
+//! acquire and release through a follower cost 69 µs of CPU across three nodes, compared with 155 µs without them.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::collections::vec_deque::VecDeque;
@@ -15,13 +15,13 @@ use super::rows::LeaseEnd;
 use crate::containers::table::Table;
 use crate::{LeaseId, codec};
 
-/// Ages that share a row. Losses of locks are numbered together with them, so a row has about half as many ends.
+/// Loss records use the same counter, so a chunk holds about half this many lease end records.
 const SEQUENCES_PER_CHUNK: u64 = 128;
 
-/// The ends that share a row.
+/// The records that share a row.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseEndChunk {
-    /// In the order of their ages.
+    /// Sorted by sequence number.
     pub(crate) ends: VecDeque<(LeaseId, LeaseEnd)>,
     pub(crate) dirty_state: DirtyState,
 }
@@ -29,7 +29,7 @@ pub(crate) struct LeaseEndChunk {
 #[derive(Debug, Default)]
 pub(crate) struct LeaseEnds {
     sequences: Table<LeaseId, SequenceNumber>,
-    /// None of them is empty.
+    /// Contains no empty chunks.
     chunks: BTreeMap<u64, LeaseEndChunk>,
 }
 
@@ -52,12 +52,11 @@ impl LeaseEnds {
         self.chunks.first_key_value().and_then(|(_, chunk)| chunk.ends.front()).map(|(lease, _)| *lease)
     }
 
-    /// The greatest age.
     pub(crate) fn newest_sequence(&self) -> Option<u64> {
         self.chunks.last_key_value().and_then(|(_, chunk)| chunk.ends.back()).map(|(_, end)| end.sequence)
     }
 
-    /// Adds the end of a lease. It must be younger than all others, and the first one of its lease.
+    /// Adds a record. Its sequence number must be the highest so far, and the lease must not already have a record.
     pub(super) fn insert(&mut self, lease: LeaseId, end: LeaseEnd, tracker: &mut ChangeTracker) {
         self.sequences.insert_new(lease, SequenceNumber(end.sequence));
         let key = end.sequence / SEQUENCES_PER_CHUNK;
@@ -73,7 +72,7 @@ impl LeaseEnds {
         }
     }
 
-    /// Forgets the end of a lease, if it is known.
+    /// Removes the record of a lease, if any.
     pub(super) fn remove(&mut self, lease: LeaseId, tracker: &mut ChangeTracker) {
         let Some(sequence) = self.sequences.remove(&lease) else { return };
         let key = sequence.0 / SEQUENCES_PER_CHUNK;
@@ -97,12 +96,12 @@ impl LeaseEnds {
         self.chunks.get_mut(&chunk)
     }
 
-    /// All rows in order.
+    /// Iterates over the chunk keys in ascending order.
     pub(super) fn chunks(&self) -> impl Iterator<Item = u64> + '_ {
         self.chunks.keys().copied()
     }
 
-    /// Adds a row that was read back.
+    /// Adds a row read from a checkpoint or snapshot.
     pub(super) fn restore(&mut self, chunk: u64, ends: Vec<(LeaseId, LeaseEnd)>) -> Result<(), RestoreError> {
         for (lease, end) in &ends {
             let is_duplicate = self.sequences.contains_key(lease)

@@ -1,4 +1,4 @@
-//! Changes leases.
+//! Updates leases.
 
 use super::deadlines::ExpiryItem;
 use super::keys::RowKey;
@@ -30,13 +30,12 @@ impl Tables {
         }
     }
 
-    /// Renews a lease.
     pub(crate) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
         let slot = self.leases.find(&id).expect("a renewed lease exists");
         let lease = &mut self.leases.row_mut(slot).value;
         lease.dirty_state =
             self.tracker.record_update(lease.dirty_state, || RowKey::Lease(id), || lease.encode(&self.namespaces));
-        // A later deadline is indexed when the old one is reached.
+        // A later deadline is indexed lazily, when the old one is reached.
         if deadline < lease.indexed_deadline {
             self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::lease(id));
             lease.indexed_deadline = deadline;
@@ -46,7 +45,7 @@ impl Tables {
         lease.renewal_state = lease.renewal_state.after_renewal(self.header.level);
     }
 
-    /// Counts a grant that was ended by force. The next renewal tells the holder.
+    /// Counts a force-released grant. The next renewal reports the count to the holder.
     pub(crate) fn record_force_release(&mut self, slot: SlotId) {
         let Row { key: id, value: lease } = self.leases.row_mut(slot);
         lease.dirty_state =
@@ -66,13 +65,13 @@ impl Tables {
         self.decrement_lease_count(lease.namespace);
     }
 
-    /// Marks a lease that was just made with its caller.
+    /// Records the principal that owns a newly created lease.
     pub(crate) fn set_lease_owner(&mut self, lease: LeaseId, principal_id: PrincipalId) {
         let dirty_state = self.tracker.record_insert(RowKey::LeaseOwner(lease));
         self.owners.leases.insert_new(lease, OwnerRow { principal_id, dirty_state });
     }
 
-    /// How many grants and waits end with a lease, without its first grant.
+    /// Returns the number of grants and waits that end with a lease, not counting its first grant.
     pub(crate) fn extra_dependent_count(&self, lease: LeaseId) -> usize {
         let Some(lease) = self.leases.get(&lease) else { return 0 };
         let waits = lease.session.as_ref().map_or(0, |session| session.waits.len());

@@ -1,8 +1,8 @@
-//! Limits of namespaces that have some of their own.
+//! Per-namespace limit overrides.
 //!
-//! [`crate::SetLimits`] gives a namespace all limits at once, and [`crate::ChangeLimits`] gives it some. Each has a
-//! kind of row, and a namespace has at most one row of both. Limits that are not its own are looked up when they are
-//! needed. So a change for the whole cluster costs the same however many namespaces there are.
+//! [`crate::SetLimits`] overrides all of a namespace's limits, and [`crate::ChangeLimits`] overrides individual ones.
+//! Each has its own kind of row, and a namespace has at most one of the two. Inherited limits are looked up on use, so
+//! the cost of a cluster-wide change does not depend on the number of namespaces.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::change_tracker::DirtyState;
 use super::keys::RowKey;
 use crate::{Limit, Limits, codec};
 
-/// The limits that a namespace does not share with the cluster.
+/// The limits that a namespace does not inherit from the cluster.
 #[derive(Debug)]
 pub(crate) enum LimitOverrides {
     All(Box<Limits>),

@@ -1,4 +1,5 @@
-//! Blocked locks. A lock is blocked during its lock-delay, and while a hand-over waits for the next entry.
+//! Blocked locks. A lock is blocked during its lock delay, and while granting it to waiters is postponed to the next
+//! entry.
 
 use super::deadlines::ExpiryItem;
 use super::keys::{LockKey, RowKey};
@@ -8,17 +9,17 @@ use crate::LogTime;
 use crate::codec::tail;
 use crate::containers::table::Row;
 
-/// The end of a postponed hand-over. It has always passed, so the next entry resumes it before all else that is due.
-/// The rows of all format levels have this, so it cannot get a table of its own without a second set of rules.
+/// The deadline of a postponed grant. It is always in the past, so the next entry handles it before anything else that
+/// is due. All format levels store it as a lock delay, so a separate table would require a second set of rules.
 const UNTIL_NEXT_ENTRY: LogTime = LogTime(0);
 
 impl Tables {
-    /// Grants this lock to nobody until the next entry.
+    /// Prevents the lock from being granted until the next entry.
     pub(crate) fn block_until_next_entry(&mut self, lock: LockKey) {
         self.start_or_extend_delay(lock, UNTIL_NEXT_ENTRY);
     }
 
-    /// Delays a lock until this time at least.
+    /// Blocks a lock until at least `until`.
     pub(crate) fn start_or_extend_delay(&mut self, lock: LockKey, until: LogTime) {
         if let Some(slot) = self.delays.find(&lock) {
             let delay = &mut self.delays.row_mut(slot).value;
@@ -36,7 +37,7 @@ impl Tables {
         self.delays.insert_new(lock, delay);
     }
 
-    /// Adds a lock-delay to the indexes.
+    /// Adds a lock delay to the indexes.
     pub(super) fn index_delay(&mut self, lock: LockKey, delay: LockDelay) {
         self.deadlines.insert(delay.until, ExpiryItem::Delay(delay.number));
         self.locks.update_or_insert(&lock, |lock| lock.set_delayed(true));

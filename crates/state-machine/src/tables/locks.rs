@@ -1,7 +1,7 @@
-//! Locks by name. They are found by hash and listed in order.
+//! The lock table, with hashed lookup and ordered listing.
 //!
-//! Most locks are held for a moment, and few are ever listed. So names are sorted only now and then, and a lock that
-//! comes and goes in between is never sorted. A listing also looks through the names that are not sorted yet.
+//! Most locks are held briefly and few are ever listed. Names are therefore sorted in occasional batches, and a lock
+//! that is created and removed between batches is never sorted. A listing also scans the unsorted names.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -11,24 +11,23 @@ use super::queue::Lock;
 use crate::containers::slots::SlotId;
 use crate::containers::table::Table;
 
-/// How many new or removed names may wait to be sorted. A listing looks at each of them. To sort half a million at once
-/// stops a node for half a second, and the cluster elects another leader.
+/// Maximum number of added or removed names waiting to be sorted. A listing scans all of them. Sorting half a million
+/// names in one go would stall a node for half a second and trigger a leader election.
 const UNSORTED_NAMES_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
 struct LockEntry {
     lock: Lock,
-    /// Its name is sorted.
+    /// Whether the name is in `sorted_names`.
     is_sorted: bool,
 }
 
-/// See the documentation of this module.
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
     by_name: Table<LockKey, LockEntry>,
-    /// The sorted names: those of all locks that are `listed`, and those in `gone`.
+    /// The names of all locks with `is_sorted` set, plus those in `removed_names`.
     sorted_names: BTreeSet<LockKey>,
-    /// The names of all other locks are among these.
+    /// Includes the name of every lock that is not sorted yet.
     added_names: Vec<LockKey>,
     removed_names: Vec<LockKey>,
 }
@@ -54,7 +53,7 @@ impl Locks {
         self.find(name).map(|slot| self.lock_at(slot))
     }
 
-    /// For changes after which the lock is not idle.
+    /// The caller must not leave the lock idle.
     pub(super) fn get_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
         self.by_name.get_mut(name).map(|entry| &mut entry.lock)
     }
@@ -63,12 +62,12 @@ impl Locks {
         &self.by_name.row(slot).key
     }
 
-    /// The name in the allocation that this table has for it.
+    /// Returns this table's copy of the key, to share its allocation.
     pub(super) fn interned_name(&self, name: &LockKey) -> Option<&LockKey> {
         self.find(name).map(|slot| self.name_at(slot))
     }
 
-    /// Changes a lock. If there is none of this name, a new one is added. It must not be idle afterwards.
+    /// Updates a lock, inserting it first if necessary. `update` must not leave the lock idle.
     pub(super) fn update_or_insert(&mut self, name: &LockKey, update: impl FnOnce(&mut Lock)) -> SlotId {
         let added_names = &mut self.added_names;
         let slot = self.by_name.find_or_insert_with(name, || {
@@ -80,7 +79,7 @@ impl Locks {
         slot
     }
 
-    /// Changes a lock, and removes it if it is idle afterwards.
+    /// Updates a lock and removes it if it becomes idle.
     pub(super) fn update(&mut self, slot: SlotId, update: impl FnOnce(&mut Lock)) {
         let lock = &mut self.by_name.row_mut(slot).value.lock;
         update(lock);
@@ -94,7 +93,7 @@ impl Locks {
         self.sort_if_needed();
     }
 
-    /// Sorts the names as soon as there are [`UNSORTED_NAMES_MAX`], whether they come or go.
+    /// Sorts the pending names once more than [`UNORDERED_MAX`] have been added or removed.
     fn sort_if_needed(&mut self) {
         if self.added_names.len().max(self.removed_names.len()) > UNSORTED_NAMES_MAX {
             self.sort_pending_names();
@@ -104,7 +103,7 @@ impl Locks {
     fn sort_pending_names(&mut self) {
         for name in self.removed_names.drain(..) {
             match self.by_name.get_mut(&name) {
-                // The lock came again.
+                // The lock was re-created.
                 Some(entry) => entry.is_sorted = true,
                 None => drop(self.sorted_names.remove(&name)),
             }
@@ -119,7 +118,7 @@ impl Locks {
         }
     }
 
-    /// The locks whose names begin with `prefix`, in order. `from` does not lie before the prefix.
+    /// Iterates in order over the locks whose names start with `prefix`. `from` must not sort before the prefix.
     pub(crate) fn range<'a>(
         &'a self,
         from: Bound<&'a LockKey>,
@@ -155,7 +154,8 @@ impl Locks {
 mod tests {
     use super::*;
 
-    /// Locks come and go at random. A listing contains all of them in order, whatever is sorted yet.
+    /// Adds and removes locks at random. Listings must be complete and ordered regardless of which names have been
+    /// sorted.
     #[test]
     fn range_returns_all_locks_in_order() {
         let mut locks = Locks::default();

@@ -1,7 +1,7 @@
-//! Why locks were last lost, for the youngest losses, at most one for each lock.
+//! Records why locks were most recently lost, with at most one record per lock.
 //!
-//! A loss is stored under its age, not under its lock. Neighbours by age come and go together, so they can share a page
-//! of the checkpoint.
+//! Records are keyed by sequence number rather than by lock. Consecutive records are added and removed together, so
+//! they can share a checkpoint page.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,8 @@ pub(crate) struct Losses {
     by_sequence: Table<SequenceNumber, (LockKey, LossRecord)>,
     by_lock: Table<LockKey, SlotId>,
     by_token: Table<FencingToken, SlotId>,
-    /// The oldest ages in order, as far as they were looked up. Some have gone since. All other losses are younger.
+    /// Cache of the lowest sequence numbers, in ascending order. Some may have been removed since. All other records
+    /// are newer.
     oldest_sequence: VecDeque<SequenceNumber>,
 }
 
@@ -30,18 +31,19 @@ impl Losses {
         self.by_lock.get(lock).map(|slot| &self.by_sequence.value_at(*slot).1)
     }
 
-    /// The loss of the grant with this token, and its lock.
+    /// Returns the lock and the loss record of the grant with this token.
     pub(crate) fn get_by_token(&self, token: FencingToken) -> Option<&(LockKey, LossRecord)> {
         self.by_token.get(&token).map(|slot| self.by_sequence.value_at(*slot))
     }
 
-    /// The lowest age. There must be a loss.
+    /// Returns the lowest sequence number. The table must not be empty.
     pub(super) fn oldest_sequence(&mut self) -> SequenceNumber {
         loop {
             match self.oldest_sequence.front() {
                 Some(sequence) if self.by_sequence.contains_key(sequence) => return *sequence,
                 Some(_) => drop(self.oldest_sequence.pop_front()),
-                // Ages only grow, so this is not repeated before as many losses have gone.
+                // Sequence numbers only increase, so the next refill happens only after all of these records are
+                // removed.
                 None => self.oldest_sequence.extend(self.by_sequence.keys()),
             }
         }
@@ -59,7 +61,7 @@ impl Losses {
         self.by_sequence.keys().copied()
     }
 
-    /// Adds a loss with a new age and a new token. Returns the earlier loss of the lock, which is removed.
+    /// Adds a record with a new sequence number and token. Removes and returns the lock's previous record.
     #[must_use]
     pub(super) fn insert(&mut self, lock: LockKey, loss: LossRecord) -> Option<(LockKey, LossRecord)> {
         let (sequence, token) = (SequenceNumber(loss.sequence), loss.token);
@@ -77,7 +79,7 @@ impl Losses {
         Some((lock, loss))
     }
 
-    /// Adds a row that was read back.
+    /// Adds a row read from a checkpoint or snapshot.
     pub(super) fn restore(
         &mut self,
         sequence: SequenceNumber,
@@ -99,8 +101,8 @@ mod tests {
     use crate::tables::change_tracker::DirtyState;
     use crate::{LogTime, LossReason};
 
-    /// With few locks, years can pass before the oldest is asked for, and any number of ages can lie between two
-    /// losses.
+    /// With few locks, years can pass before a record is evicted, so gaps between sequence numbers can be arbitrarily
+    /// large.
     #[test]
     fn oldest_loss_is_found_despite_sequence_gaps() {
         let mut losses = Losses::default();

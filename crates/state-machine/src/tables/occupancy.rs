@@ -1,15 +1,15 @@
-//! Who may hold a lock together.
+//! Lock mode compatibility.
 
 use crate::Mode;
 
 impl Mode {
-    /// Whether holders in these two modes may hold one lock together.
+    /// Returns whether a lock can be held in both modes at the same time.
     #[must_use]
     pub fn is_compatible_with(self, other: Self) -> bool {
         Occupancy::from_mode(self).admits(other)
     }
 
-    /// The limit of permits that this mode names.
+    /// Returns `None` for modes that do not use permits.
     pub(crate) fn permit_limit(self) -> Option<u32> {
         match self {
             Self::Permits { limit, .. } => Some(limit),
@@ -18,13 +18,12 @@ impl Mode {
     }
 }
 
-/// What the holders of a lock, and waiters counted as holders, take of it together. It counts by mode, so removing one
-/// of them takes constant time.
+/// The combined modes of a lock's holders, or of waiters that are treated as holders. It keeps a count per mode, so
+/// removal takes constant time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Occupancy {
     exclusive: u32,
     shared: u32,
-    /// The sum of all permits.
     permits: u64,
 }
 
@@ -35,8 +34,8 @@ impl Occupancy {
         occupancy
     }
 
-    /// Whether one more in this mode fits beside them. Only this function decides who may hold together. A waiter that
-    /// does not fit itself still counts like a holder for those behind it.
+    /// Returns whether another holder in `mode` can be added. This is the only place that defines mode compatibility. A
+    /// blocked waiter still counts as a holder for the waiters behind it.
     pub(crate) fn admits(self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self == Self::default(),

@@ -1,7 +1,7 @@
-//! Which caller a lease or a waiter belongs to.
+//! Records which principal owns each lease and waiter.
 //!
-//! There is a row only for what a known caller took. So a cluster without such callers has none, and pays with the test
-//! of an empty table.
+//! Rows exist only for leases and waiters created by authenticated principals. A cluster without principals has none,
+//! and only pays for checking an empty table.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use super::keys::{RowKey, WaiterId};
 use crate::containers::table::{Key, Table};
 use crate::{LeaseId, codec};
 
-/// The number of a caller in [`super::access`].
+/// The ID of a principal in [`super::access`].
 pub(crate) type PrincipalId = u64;
 
-/// Who has the secret of the cluster. It has no entry.
+/// The ID of clients that authenticate with the cluster secret. It has no access entry.
 pub(crate) const SECRET_PRINCIPAL_ID: PrincipalId = 0;
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct OwnerRow {
 pub(crate) struct Owners {
     pub(crate) leases: Table<LeaseId, OwnerRow>,
     pub(super) waiters: Table<WaiterId, OwnerRow>,
-    /// The waiters of each caller that can be revoked, derived from `waiters`.
+    /// Index of the waiters of each revocable principal, derived from `waiters`.
     waiters_by_principal: BTreeSet<(PrincipalId, WaiterId)>,
 }
 
@@ -50,7 +50,7 @@ impl Owners {
         if self.waiters.len() == 0 { None } else { self.waiters.get(&waiter).map(|owner| owner.principal_id) }
     }
 
-    /// The first waiters of a caller in log order, at most `max`.
+    /// Returns up to `max` of a principal's waiters, in log order.
     pub(crate) fn waiters_of(&self, principal_id: PrincipalId, max: usize) -> Vec<WaiterId> {
         let range = (principal_id, WaiterId(0))..=(principal_id, WaiterId(u64::MAX));
         self.waiters_by_principal.range(range).take(max).map(|(_, waiter)| *waiter).collect()

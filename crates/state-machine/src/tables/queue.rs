@@ -1,18 +1,17 @@
-//! The queue of a lock.
+//! The wait queue of a lock.
 //!
-//! A waiter fits at a lock when its mode goes together with the holders and with all waiters ahead, which count as
-//! holders here. It is granted when it fits at all its locks. So no request overtakes another. Every queue is in log
-//! order, so requests for several locks cannot deadlock each other. An upgrade stands ahead of the queue, and its own
-//! shared grant does not count against it.
+//! A lock admits a waiter when the waiter's mode is compatible with the holders and with all waiters ahead of it. A
+//! waiter is granted once all of its locks admit it, so no request overtakes another. Every queue is in log order, so
+//! multi-lock requests cannot deadlock each other. An upgrade goes ahead of the queue and is not blocked by its own
+//! shared grant.
 //!
-//! A queue can have 100,000 waiters, and all callers wait while an entry is applied. So a waiter is not examined again
-//! for a change that makes no difference to it:
+//! A queue can have 100,000 waiters, and all clients wait while an entry is applied. Waiters are therefore not
+//! re-examined after changes that cannot affect them:
 //!
-//! - A lock remembers the front part of its queue that it no longer blocks ([`UnblockedPrefix`]). When a holder or a
-//!   waiter leaves, only the end of this part moves.
-//! - A waiter for several locks is examined again only when the lock that blocked it changes
-//!   ([`QueuedWaiter::wake_on_change`]).
-//! - An entry checks each holder and waiter at most once for whether it is due ([`ExpiryScan`]).
+//! - A lock tracks the prefix of its queue that it no longer blocks ([`UnblockedFront`]). When a holder or waiter
+//!   leaves, only the end of that prefix moves.
+//! - A multi-lock waiter is re-examined only when the lock that blocked it changes ([`QueuedWaiter::woken_here`]).
+//! - Each holder and waiter is checked for expiry at most once per entry ([`DueScan`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -21,50 +20,49 @@ use super::keys::WaiterId;
 use super::occupancy::Occupancy;
 use crate::{FencingToken, Mode};
 
-/// The limit of permits that the holders and waiters of a lock agree on. It is forgotten with the last of them: an
-/// unused lock takes no memory, so it cannot remember a limit for longer.
+/// The permit limit shared by a lock's holders and waiters. It is dropped with the last of them, because an unused lock
+/// has no state.
 #[derive(Debug, Clone, Copy, Default)]
 struct PermitLimit {
     limit: u32,
     user_count: u32,
 }
 
-/// A lock with a holder, a waiter or a lock-delay. All of it is derived from grants, waiters and lock-delays.
+/// A lock that has a holder, a waiter or a lock delay. Derived entirely from the grant, waiter and lock delay rows.
 #[derive(Debug, Default)]
 pub(crate) enum Lock {
     #[default]
     Free,
-    /// Held by one holder, and not asked for since. Most locks are in this state, so it needs no allocation.
+    /// One holder and no contention since it was granted. This is the common case, so it avoids an allocation.
     SingleHolder(FencingToken, Mode),
     WithQueue(Box<LockQueue>),
 }
 
-/// A waiter in a queue.
 #[derive(Debug, Clone, Copy)]
 struct QueuedWaiter {
     mode: Mode,
-    /// Whether a change of this lock has the waiter examined again. False while another of its locks is known to block
-    /// it.
+    /// Whether a change to this lock causes the waiter to be re-examined. False while another of its locks is known to
+    /// block it.
     wake_on_change: bool,
 }
 
-/// The front part of a queue that this lock does not block: each waiter in it fits beside the holders and the waiters
-/// ahead of it.
+/// The prefix of a queue that this lock does not block: each waiter in it is compatible with the holders and with the
+/// waiters ahead of it.
 #[derive(Debug, Default)]
 struct UnblockedPrefix {
-    /// The last waiter of this part.
+    /// The last waiter in the prefix.
     last: Option<WaiterId>,
-    /// What all waiters of this part would take together.
+    /// Combined occupancy of the waiters in the prefix.
     occupancy: Occupancy,
 }
 
 impl UnblockedPrefix {
-    /// Whether one more waiter fits behind this part, beside these holders.
+    /// Returns whether a waiter in `mode` is compatible with this prefix and `holders`.
     fn admits(&self, mode: Mode, holders: Occupancy) -> bool {
         holders.plus(self.occupancy).admits(mode)
     }
 
-    /// Adds the next waiter of the queue if it fits, and returns whether it did.
+    /// Extends the prefix with the next waiter if it is compatible. Returns whether it was added.
     fn try_extend(&mut self, waiter: WaiterId, mode: Mode, holders: Occupancy) -> bool {
         let fits = self.admits(mode, holders);
         if fits {
@@ -75,52 +73,53 @@ impl UnblockedPrefix {
     }
 }
 
-/// Which holders and waiters an entry has checked for being due. Many commands of an entry may ask for one lock. Log
-/// time stands still within an entry, so one check is enough.
+/// Tracks which holders and waiters have been checked for expiry in the current entry. Many commands in an entry can
+/// request the same lock, but log time is constant within an entry, so one check is enough.
 #[derive(Debug, Clone, Copy, Default)]
 struct ExpiryScan {
     entry_index: u64,
     last_holder: Option<FencingToken>,
     last_waiter: Option<WaiterId>,
-    /// How many of the checked waiters are still in the queue.
+    /// Number of checked waiters that are still queued.
     checked_waiter_count: usize,
 }
 
-/// The holders of a lock, and its waiters.
+/// The holders and waiters of a lock.
 #[derive(Debug, Default)]
 pub(crate) struct LockQueue {
-    /// In ascending order, from `first_holder` on. Those before it have left.
+    /// Sorted in ascending order. Elements before `first_holder` are stale.
     holders: Vec<FencingToken>,
     first_holder: usize,
-    /// What the holders take together.
+    /// Combined occupancy of the holders.
     occupancy: Occupancy,
     permit_limit: PermitLimit,
-    /// A lock-delay runs: the lock cannot be granted.
+    /// Whether a lock delay is active, which prevents all grants.
     delayed: bool,
-    /// Waits to turn its shared grant into the exclusive one, ahead of the queue.
+    /// The waiter that is upgrading its shared grant to exclusive. It goes ahead of the queue.
     upgrade: Option<WaiterId>,
     /// In queue order.
     waiters: BTreeMap<WaiterId, QueuedWaiter>,
-    /// The keys of `waiters`, so that a position is found without walking the queue.
+    /// The keys of `waiters`, for finding a queue position without walking the queue.
     waiter_order: VecDeque<WaiterId>,
     unblocked: UnblockedPrefix,
-    /// A lock-delay or an upgrade has ended since waiters were last woken. Either of them blocks the whole queue.
+    /// Whether a lock delay or an upgrade has ended since waiters were last woken. Both block the whole queue.
     needs_full_wake: bool,
     expiry_scan: ExpiryScan,
 }
 
 impl LockQueue {
-    /// Whether the whole queue is blocked, whatever room the holders leave.
+    /// Returns whether the whole queue is blocked regardless of the holders.
     fn is_blocked(&self) -> bool {
         self.delayed || self.upgrade.is_some()
     }
 
-    /// Whether the holders and the queue itself block none of the waiters.
+    /// Returns whether every waiter is in the unblocked prefix.
     fn all_unblocked(&self) -> bool {
         self.waiters.last_key_value().is_none_or(|(last, _)| Some(*last) <= self.unblocked.last)
     }
 
-    /// The index that a waiter has in `order`, or would have. Most waiters join at the back and leave at the front.
+    /// Returns the waiter's index in `waiter_order`, or its insertion point. Most waiters join at the back and leave
+    /// from the front.
     fn position(&self, waiter: WaiterId) -> usize {
         match (self.waiter_order.front(), self.waiter_order.back()) {
             (Some(first), _) if waiter <= *first => 0,
@@ -155,7 +154,7 @@ impl LockQueue {
 
     fn remove_holder(&mut self, token: FencingToken) {
         match self.holders().binary_search(&token) {
-            // The oldest holder mostly leaves first, and there can be very many. So the shorter part of the list moves.
+            // There can be many holders and the oldest usually leaves first, so shift the shorter side of the list.
             Ok(index) if index < self.holders().len() / 2 => {
                 self.holders.copy_within(self.first_holder..self.first_holder + index, self.first_holder + 1);
                 self.first_holder += 1;
@@ -172,8 +171,8 @@ impl LockQueue {
     fn add_holder(&mut self, token: FencingToken, mode: Mode) {
         assert!(self.holders.last().is_none_or(|last| *last < token), "tokens ascend");
         if !self.unblocked.admits(mode, self.occupancy) {
-            // An upgrade was granted. The waiters of the front part fitted beside its shared grant, and do not fit
-            // beside the exclusive one.
+            // An upgrade was granted. The waiters in the prefix were compatible with its shared grant, but conflict
+            // with the exclusive one.
             self.unblocked = UnblockedPrefix::default();
         }
         self.holders.push(token);
@@ -190,7 +189,7 @@ impl Lock {
         }
     }
 
-    /// The queue, for a change that needs one. It stays until the lock is idle.
+    /// Returns the queue, allocating it if necessary. It is kept until the lock becomes idle.
     fn ensure_queue(&mut self) -> &mut LockQueue {
         if !matches!(self, Self::WithQueue(_)) {
             let mut queue = Box::<LockQueue>::default();
@@ -211,7 +210,7 @@ impl Lock {
         }
     }
 
-    /// In ascending order.
+    /// Returns the holders' tokens in ascending order.
     pub(crate) fn holders(&self) -> &[FencingToken] {
         match self {
             Self::Free => &[],
@@ -220,7 +219,7 @@ impl Lock {
         }
     }
 
-    /// What the holders take together.
+    /// Returns the combined occupancy of the holders.
     pub(crate) fn occupancy(&self) -> Occupancy {
         match self {
             Self::Free => Occupancy::default(),
@@ -243,21 +242,21 @@ impl Lock {
         self.as_queue().map_or(0, |queue| queue.waiters.len() + usize::from(queue.upgrade.is_some()))
     }
 
-    /// The waiter that has waited longest. An upgrade can be younger than those behind it.
+    /// Returns the waiter that has waited longest. An upgrade can be newer than the waiters behind it.
     pub(crate) fn oldest_waiter(&self) -> Option<WaiterId> {
         let queue = self.as_queue()?;
         let first = queue.waiters.first_key_value().map(|(waiter, _)| *waiter);
         first.into_iter().chain(queue.upgrade).min()
     }
 
-    /// In queue order.
+    /// Iterates over the waiters in queue order.
     pub(crate) fn waiters(&self) -> impl Iterator<Item = (WaiterId, Mode)> + '_ {
         let upgrade = self.pending_upgrade().map(|waiter| (waiter, Mode::Exclusive));
         let waiters = self.as_queue().into_iter().flat_map(|queue| &queue.waiters);
         upgrade.into_iter().chain(waiters.map(|(waiter, queued)| (*waiter, queued.mode)))
     }
 
-    /// Those of the first `max` holders that this entry has not checked yet. From now on they count as checked.
+    /// Returns the holders among the first `max` that have not been checked in this entry, and marks them as checked.
     pub(crate) fn holders_to_check(&mut self, entry_index: u64, max: usize) -> Vec<FencingToken> {
         let Self::WithQueue(queue) = self else { return self.holders().to_vec() };
         let expiry_scan = queue.expiry_scan_for(entry_index);
@@ -267,7 +266,7 @@ impl Lock {
         new
     }
 
-    /// The same for the waiters of the queue, without an upgrade.
+    /// Like `holders_to_check`, but for the waiters, excluding a pending upgrade.
     pub(crate) fn waiters_to_check(&mut self, entry_index: u64, max: usize) -> Vec<WaiterId> {
         let Self::WithQueue(queue) = self else { return Vec::new() };
         let expiry_scan = queue.expiry_scan_for(entry_index);
@@ -283,7 +282,7 @@ impl Lock {
         new
     }
 
-    /// The waiters ahead of a waiter, in queue order.
+    /// Iterates over the waiters ahead of `waiter`, in queue order.
     pub(crate) fn waiters_ahead_of(&self, waiter: WaiterId) -> impl Iterator<Item = (WaiterId, Mode)> + '_ {
         let first =
             self.pending_upgrade().filter(|upgrade| *upgrade != waiter).map(|upgrade| (upgrade, Mode::Exclusive));
@@ -293,7 +292,7 @@ impl Lock {
         first.into_iter().chain(queued.filter(move |_| !is_upgrade))
     }
 
-    /// How many waiters are ahead of a waiter.
+    /// Returns the number of waiters ahead of `waiter`.
     pub(crate) fn count_ahead_of(&self, waiter: WaiterId) -> usize {
         let queue = self.as_queue().filter(|queue| queue.upgrade != Some(waiter));
         queue.map_or(0, |queue| usize::from(queue.upgrade.is_some()) + queue.position(waiter))
@@ -303,7 +302,7 @@ impl Lock {
         self.as_queue()?.upgrade
     }
 
-    /// Adds a holder. Its token is greater than all others.
+    /// Adds a holder. Its token must be greater than those of all other holders.
     pub(super) fn add_holder(&mut self, token: FencingToken, mode: Mode) {
         match self {
             Self::Free => *self = Self::SingleHolder(token, mode),
@@ -331,7 +330,7 @@ impl Lock {
             return;
         }
         if queue.all_unblocked() {
-            // If it fits here, another of its locks blocks it.
+            // If this lock admits the waiter, another of its locks is blocking it.
             queue.unblocked.try_extend(waiter, mode, queue.occupancy);
         }
         queue.waiters.insert(waiter, QueuedWaiter { mode, wake_on_change: true });
@@ -354,7 +353,7 @@ impl Lock {
         }
     }
 
-    /// The limit of permits in force, if this mode names another one.
+    /// Returns the current permit limit if `mode` specifies a different one.
     pub(crate) fn conflicting_limit(&self, mode: Mode) -> Option<u32> {
         let requested = mode.permit_limit()?;
         let current = match self {
@@ -365,7 +364,7 @@ impl Lock {
         current.filter(|limit| *limit != requested)
     }
 
-    /// Whether a new request can hold the lock at once without overtaking a waiter.
+    /// Returns whether a new request can be granted immediately without overtaking a waiter.
     pub(crate) fn admits_new_request(&self, mode: Mode) -> bool {
         match self {
             Self::Free => true,
@@ -376,38 +375,38 @@ impl Lock {
         }
     }
 
-    /// Whether the holders alone, or a lock-delay, block a waiter in this mode.
+    /// Returns whether the holders or a lock delay block `mode`, ignoring other waiters.
     pub(crate) fn excludes(&self, mode: Mode) -> bool {
         self.is_delayed() || !self.occupancy().admits(mode)
     }
 
-    /// Whether this lock lets a waiter of its queue have it now. Ask only after [`Self::wake`], before anything else
-    /// leaves the lock.
+    /// Returns whether the lock can be granted to a queued waiter now. Valid only after [`Self::wake`] and before
+    /// another holder or waiter leaves.
     pub(super) fn admits_waiter(&self, waiter: WaiterId) -> bool {
         self.as_queue().is_some_and(|queue| !queue.is_blocked() && Some(waiter) <= queue.unblocked.last)
     }
 
-    /// Whether a shared holder could become the exclusive one now.
+    /// Returns whether a shared holder could upgrade to exclusive now.
     pub(crate) fn admits_upgrade(&self) -> bool {
         let mut others = self.occupancy();
         others.remove(Mode::Shared);
         !self.is_delayed() && others.admits(Mode::Exclusive)
     }
 
-    /// Whether a waiter may follow when a holder or another waiter leaves. (The end of a lock-delay always frees the
-    /// lock.)
+    /// Returns whether the departure of a holder or waiter could unblock a waiter. Lock delays are not considered,
+    /// because waiters are always woken when one ends.
     pub(crate) fn has_blocked_waiters(&self) -> bool {
         self.as_queue().is_some_and(|queue| queue.upgrade.is_some() || !queue.all_unblocked())
     }
 
-    /// Sets whether this lock has the waiter examined again, or another lock does.
+    /// Sets whether a change to this lock causes the waiter to be re-examined.
     pub(super) fn set_wake_on_change(&mut self, waiter: WaiterId, wake_on_change: bool) {
         if let Some(waiting) = self.ensure_queue().waiters.get_mut(&waiter) {
             waiting.wake_on_change = wake_on_change;
         }
     }
 
-    /// Adds the waiters that this lock blocked until now.
+    /// Adds the newly unblocked waiters to `woken`.
     pub(crate) fn wake_waiters(&mut self, woken: &mut BTreeSet<WaiterId>) {
         woken.extend(self.pending_upgrade().filter(|_| self.admits_upgrade()));
         let Self::WithQueue(queue) = self else { return };

@@ -1,4 +1,4 @@
-//! Rebuilds what follows from the rows when they are read back, and checks that they agree.
+//! Rebuilds derived state after rows are loaded, and checks the rows for consistency.
 
 use super::change_tracker::DirtyState;
 use super::deadlines::ExpiryItem;
@@ -11,11 +11,11 @@ use super::stored_rows::{StoredGrant, StoredLease};
 use crate::containers::token_list::TokenList;
 use crate::{FencingToken, LeaseId, LeaseRequest, LogTime, Mode};
 
-/// A grant that is not in the tables yet.
+/// A decoded grant that has not been inserted yet.
 pub(crate) type RestoredGrant = (FencingToken, StoredGrant);
 
 impl Tables {
-    /// Builds all indexes, in an order in which each finds what it needs.
+    /// Builds all indexes in dependency order.
     pub(crate) fn rebuild(&mut self, grants: Vec<RestoredGrant>) -> Result<(), RestoreError> {
         self.rebuild_leases()?;
         self.rebuild_requests()?;
@@ -28,7 +28,7 @@ impl Tables {
         self.check_no_orphans()
     }
 
-    /// Adds a lease without its indexes.
+    /// Adds a lease without indexing it.
     pub(super) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
         let StoredLease { namespace, ttl_ms, deadline, renewal_state, forced_releases, session } = lease;
         let (session, dirty_state) = (session.map(|session| Box::new(session.into_owned())), DirtyState::default());
@@ -154,7 +154,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Checks that what a waiter hangs on exists.
+    /// Checks that the session or grant that a claim refers to exists.
     fn check_claim_references(&self, claim: &Claim) -> Result<(), String> {
         match claim.lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => Ok(()),
@@ -233,7 +233,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Checks what no single row can show.
+    /// Checks that every non-session lease and every granted request has a grant.
     fn check_no_orphans(&self) -> Result<(), RestoreError> {
         for (id, lease) in self.leases.iter() {
             ensure(id.is_session() || !lease.grants.is_empty(), || format!("non-session lease {id} has no grants"))?;

@@ -1,4 +1,4 @@
-//! Requests, found by client and then by counter.
+//! The request table, indexed by client and then by counter.
 
 use super::rows::Request;
 use crate::RequestId;
@@ -10,9 +10,9 @@ use crate::containers::table::{Row, Table};
 pub(crate) struct Requests {
     rows: Slots<Row<RequestId, Request>>,
     len: usize,
-    /// The requests of each client by counter.
+    /// Each client's requests, keyed by counter.
     by_client: Table<u64, SmallMap<u64, SlotId>>,
-    /// The client whose command runs. Its requests are looked up several times for a command.
+    /// Cached slot of the client whose command is being applied. Each command looks up its requests several times.
     current_client: SlotId,
 }
 
@@ -33,7 +33,7 @@ impl Requests {
         self.find(id).map(|slot| &mut self.row_mut(slot).value)
     }
 
-    /// Sets the client whose requests are looked up next.
+    /// Caches the slot of `client` to speed up subsequent lookups.
     pub(super) fn set_current_client(&mut self, client: u64) {
         self.current_client = self.find_client(client).unwrap_or_default();
     }
@@ -54,7 +54,7 @@ impl Requests {
         self.rows.get_mut(slot)
     }
 
-    /// Adds a new request.
+    /// Inserts a request. The ID must not be present.
     pub(super) fn insert_new(&mut self, id: RequestId, request: Request) -> SlotId {
         let slot = self.rows.insert(Row { key: id, value: request });
         self.len += 1;
@@ -76,12 +76,12 @@ impl Requests {
         row
     }
 
-    /// The known requests of a client from one counter up to another, which is not included.
+    /// Iterates over the slots of a client's requests with counters in `from..to`.
     pub(crate) fn slots_in_range(&self, client: u64, from: u64, to: u64) -> impl Iterator<Item = SlotId> {
         self.by_client.get(&client).map(|counters| counters.values_in_range(from, to)).into_iter().flatten()
     }
 
-    /// All requests of these clients.
+    /// Iterates over all requests of the clients that match `client_filter`.
     pub(crate) fn iter_for_clients(
         &self,
         client_filter: impl Fn(u64) -> bool,
@@ -90,7 +90,7 @@ impl Requests {
         clients.flat_map(|(_, counters)| counters.values_in_range(0, u64::MAX)).map(|slot| self.row(slot))
     }
 
-    /// All requests in order.
+    /// Iterates over all requests in ID order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&RequestId, &Request)> {
         let mut rows: Vec<_> = self.rows.iter().collect();
         rows.sort_unstable_by_key(|row| row.key);

@@ -1,4 +1,4 @@
-//! The tables as rows, and back.
+//! Converts the state to and from encoded rows.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,31 +18,31 @@ use crate::codec::tail::{self, Tail, tail};
 use crate::codec::{self, DecodeError};
 use crate::{ClusterId, EntryId, LogTime};
 
-/// What the header row says about the whole state.
+/// A summary of the state, read from the header row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateHeader {
-    /// The cluster; None before it was founded.
+    /// `None` before the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
     /// Last applied entry.
     pub applied: Option<EntryId>,
-    /// Membership as the consensus crate encoded it, and the entry that recorded it.
+    /// The entry that recorded the membership, and the membership as encoded by the consensus crate.
     pub membership: Option<(EntryId, Vec<u8>)>,
     /// Log time.
     pub now: LogTime,
-    /// Format level in force.
+    /// The active format level.
     pub level: u32,
     /// Recorded hash of all rows, header included.
     pub state_hash: u128,
 }
 
-/// Reads the value of the row [`HEADER_KEY`] without the other rows, so without checking the hash.
+/// Decodes the value of the [`HEADER_KEY`] row. The hash is not verified, because that requires the other rows.
 pub fn decode_header(value: &[u8]) -> Result<StateHeader, DecodeError> {
     let HeaderRow { header, state_hash } = tail::decode(value)?;
     let Header { cluster, applied, membership, now, level, .. } = header;
     Ok(StateHeader { cluster, applied, membership, now, level, state_hash })
 }
 
-/// Computes the state hash of rows that pass by, without building the tables.
+/// Verifies the state hash of a stream of rows without building the state.
 #[derive(Debug, Default)]
 pub(crate) struct HashVerifier {
     sum: u128,
@@ -50,7 +50,6 @@ pub(crate) struct HashVerifier {
 }
 
 impl HashVerifier {
-    /// Counts a row.
     pub(crate) fn add_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         let hash = if key == HEADER_KEY {
             let HeaderRow { header, state_hash } = decode(key, value)?;
@@ -63,7 +62,7 @@ impl HashVerifier {
         Ok(())
     }
 
-    /// Whether the rows were those of the recorded hash.
+    /// Checks that the rows match the recorded hash.
     pub(crate) fn finish(self) -> Result<(), RestoreError> {
         let recorded = self.recorded_hash.ok_or(RestoreError::MissingHeader)?;
         if self.sum == recorded { Ok(()) } else { Err(RestoreError::HashMismatch { computed: self.sum, recorded }) }
@@ -73,7 +72,7 @@ impl HashVerifier {
 #[derive(Serialize, Deserialize)]
 struct HeaderRow {
     header: Header,
-    /// Over the header without this, and all rows.
+    /// Covers `header` and all other rows.
     state_hash: u128,
 }
 
@@ -96,9 +95,8 @@ fn decode_owner(key: &[u8], value: &[u8]) -> Result<OwnerRow, RestoreError> {
     Ok(OwnerRow { principal_id: decode_fixed(key, value)?, dirty_state: DirtyState::default() })
 }
 
-/// Refuses a row that this build would write differently. Numbers have longer encodings, which can be read too. But the
-/// hash of the row as it came would stay in the sum for ever, because the hash of the row as it is written is
-/// subtracted later.
+/// Rejects a row that this build would encode differently, such as one with an overlong integer. The hash of the
+/// original bytes would stay in the sum forever, because a later change subtracts the hash of the canonical encoding.
 fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result<(), RestoreError> {
     if written.as_deref() == Some(value) {
         return Ok(());
@@ -107,7 +105,7 @@ fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result
 }
 
 impl Tables {
-    /// Builds the tables from rows in key order, and checks their hash.
+    /// Builds the state from rows in key order and verifies their hash.
     pub(crate) fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Self, RestoreError> {
         let mut tables = Self::default();
         let mut grants = Vec::new();
@@ -136,7 +134,7 @@ impl Tables {
         Ok(tables)
     }
 
-    /// Every row, header first.
+    /// Iterates over all rows, starting with the header.
     pub(crate) fn rows(&mut self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let header = (HEADER_KEY.to_vec(), self.header_row());
         let tables = &*self;
@@ -149,8 +147,8 @@ impl Tables {
         tail::encode(&HeaderRow { header: self.header.clone(), state_hash })
     }
 
-    /// Adds one row without indexes. Grants are collected and added later, because they need the rows that they refer
-    /// to.
+    /// Adds one row without indexing it. Grants are collected and added later, because they need the rows that they
+    /// refer to.
     fn restore_row(&mut self, key: &[u8], value: &[u8], grants: &mut Vec<RestoredGrant>) -> Result<(), RestoreError> {
         let parsed = RowKey::parse(key).ok_or_else(|| inconsistent(format!("unknown row {key:02x?}")))?;
         match parsed.clone() {

@@ -1,30 +1,24 @@
-//! Why rows cannot be read back.
+//! Errors from loading the state from rows.
 
 use crate::codec::DecodeError;
 
-/// The rows do not make a state machine.
+/// The rows do not form a valid state.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// A row cannot be decoded.
     #[error("row {key:02x?} cannot be decoded: {source}")]
-    Row {
-        /// Its key.
-        key: Vec<u8>,
-        /// Why.
-        source: DecodeError,
-    },
-    /// There are rows, but no header row.
+    Row { key: Vec<u8>, source: DecodeError },
     #[error("the header row is missing")]
     MissingHeader,
-    /// The hash in the header is not that of the rows.
+    /// The hash in the header does not match the rows.
     #[error("state hash mismatch: expected {recorded:032x}, got {computed:032x}")]
     HashMismatch {
-        /// Recomputed from the rows.
+        /// The hash computed from the rows.
         computed: u128,
-        /// In the header row.
+        /// The hash stored in the header row.
         recorded: u128,
     },
-    /// A row contradicts another one.
+    /// The rows are inconsistent with each other.
     #[error("inconsistent state: {0}")]
     Inconsistent(String),
 }

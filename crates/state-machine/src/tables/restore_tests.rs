@@ -1,4 +1,4 @@
-//! Rows that agree with their hash and contradict each other: no node writes them, so a defect made them.
+//! Tests with rows that match their hash but are inconsistent with each other. Only a bug could produce such rows.
 
 use super::log::*;
 use super::*;
@@ -7,17 +7,17 @@ use crate::tables::keys::{SequenceNumber, WaiterId};
 use crate::tables::rows::{LeaseEnd, RequestState, RequestedLock, Waiter};
 use crate::{AccessEntry, CloseLease, FencingToken, LeaseId, LeaseRequest, Mode, Operation, Role, TokenHash};
 
-/// What the rows below are about.
+/// The valid state that the tests corrupt.
 struct Fixture {
     log: TestLog,
-    /// Of a lock that is held alone, under a lease of its own.
+    /// Token of an exclusive grant with its own lease.
     held: FencingToken,
     lease: LeaseId,
     sessions: [LeaseId; 2],
-    /// One grant of each session on a lock that they share.
+    /// One shared grant per session, both on the same lock.
     shared: [FencingToken; 2],
-    /// The first waits for `held` under a lease of its own, the second under the second session. The third is an
-    /// upgrade of `shared[0]`.
+    /// The first waits for `held` with its own lease, and the second under the second session. The third is an upgrade
+    /// of `shared[0]`.
     waiters: [WaiterId; 3],
 }
 
@@ -30,7 +30,7 @@ fn fixture() -> Fixture {
     let in_session =
         |operation, session| modify_acquire(operation, |acquire| acquire.lease = LeaseRequest::Session { session });
     let share = |operation| modify_acquire(operation, |acquire| acquire.locks[0].mode = Mode::Shared);
-    // Two lock-delays, and two leases that were closed; some that were given back.
+    // Create two lock delays, two closed leases and some released leases.
     for (client, name) in [(1, "delayed"), (2, "delayed too")] {
         let delayed = modify_acquire(in_session(try_lock(id(client, 1), name, 1), sessions[0]), |acquire| {
             acquire.lock_delay_ms = 50_000
@@ -44,7 +44,7 @@ fn fixture() -> Fixture {
         let token = log.expect_granted(0, try_lock(id(3, counter), "given back", 60_000)).grants[0].token;
         log.release(0, "given back", token);
     }
-    // The end of a lease is to be the youngest of all.
+    // Make the newest record a lease end record.
     let lease = log.expect_granted(0, try_lock(id(3, 50), "closed last", 60_000)).lease;
     log.apply(0, Operation::CloseLease(CloseLease { lease }));
     let held = log.expect_granted(0, try_lock(id(4, 1), "held", 60_000));
@@ -63,12 +63,12 @@ fn fixture() -> Fixture {
     Fixture { log, held, lease, sessions, shared, waiters: waiters.try_into().unwrap() }
 }
 
-/// Builds tables from the rows after this change, with the hash that they have; why they were refused.
+/// Applies `change`, recomputes the hash and reloads the rows. Returns the inconsistency that was reported, if any.
 fn restore_error_after(change: impl FnOnce(&Fixture, &mut Tables)) -> Option<String> {
     let mut state = fixture();
     let mut machine = std::mem::take(&mut state.log.machine);
     change(&state, machine.tables_mut());
-    // The header's hash does not know of the change.
+    // Recompute the hash, because the change bypassed the tracker.
     let rows = machine.rows().split_off(1);
     let header = machine.tables().header.clone();
     let header_hash = row_hash(HEADER_KEY, &tail::encode(&header));
@@ -114,7 +114,7 @@ fn inconsistent_leases_grants_and_requests_are_rejected() {
     });
     assert_rejected("has no grants", |fixture, tables| drop(tables.grants.remove(&fixture.held)));
     assert_rejected("holds nothing", |fixture, tables| drop(tables.grants.remove(&fixture.shared[1])));
-    // Its request had another token.
+    // The request records a different token.
     assert_rejected("does not match its request", |fixture, tables| {
         let at = tables.requests.find(&id(4, 1)).unwrap();
         let RequestState::Granted { first_token, .. } = &mut tables.requests.row_mut(at).value.state else { panic!() };
@@ -140,7 +140,7 @@ fn waiters_with_invalid_references_are_rejected() {
         waiter_mut(tables, fixture.waiters[1]).claim.namespace = "other".into()
     });
     let no_upgrade = "is not a shared grant of this lock, or is already being converted";
-    // That of another lock; one that is held alone; one beside another.
+    // Upgrades of a different lock, of an exclusive grant, and of a lock that already has a pending upgrade.
     assert_rejected(no_upgrade, |fixture, tables| {
         let lock = tables.lock_of(tables.grants.get(&fixture.held).unwrap()).clone();
         waiter_mut(tables, fixture.waiters[2]).claim.locks = [RequestedLock { lock, mode: Mode::Exclusive }].into();
@@ -152,7 +152,7 @@ fn waiters_with_invalid_references_are_rejected() {
         let wanted = waiter_mut(tables, fixture.waiters[2]).claim.locks.clone();
         let claim = &mut waiter_mut(tables, fixture.waiters[1]).claim;
         (claim.lease, claim.locks) = (LeaseRequest::Convert { token: fixture.shared[1] }, wanted.clone());
-        // The first of the two in the queue is the upgrade that may be there.
+        // The earlier waiter is accepted as the upgrade, so the later one is rejected.
         let last = fixture.waiters[2];
         assert!(fixture.waiters[1] < last && waiter_mut(tables, last).claim.locks == wanted);
     });
@@ -193,7 +193,7 @@ fn inconsistent_principals_and_owners_are_rejected() {
     assert_rejected("or its principal", |_, tables| tables.set_waiter_owner(WaiterId(99), 0));
 }
 
-/// To the ends of leases that share a row.
+/// Modifies the lease end records in one chunk.
 type LeaseEndMutation = fn(&mut [(LeaseId, LeaseEnd)]);
 
 #[test]
@@ -233,7 +233,7 @@ fn inconsistent_end_records_and_lock_delays_are_rejected() {
             tables.released_leases.0.get_mut(&row).unwrap().bits[(lease % 1_024 / 64) as usize] |= 1 << (lease % 64);
         });
     }
-    // The same lease twice; the same number twice; a number that belongs into another row.
+    // A duplicate lease, a duplicate sequence number, and a sequence number that belongs to another chunk.
     let changes: [LeaseEndMutation; 3] = [
         |ends| ends[1].0 = ends[0].0,
         |ends| ends[1].1.sequence = ends[0].1.sequence,
@@ -254,7 +254,7 @@ fn inconsistent_end_records_and_lock_delays_are_rejected() {
     });
 }
 
-/// What follows from the rows, but for places in memory and among the deadlines.
+/// Formats the derived state, excluding slots and the deadline index.
 fn derived_state(tables: &Tables) -> String {
     let namespaces =
         tables.namespaces.iter().map(|(name, namespace)| (name, namespace.lease_count, &namespace.sessions));
@@ -263,7 +263,7 @@ fn derived_state(tables: &Tables) -> String {
     format!("{namespaces:?} {actors:?} {lock_delays} {delays_by_number:?}")
 }
 
-/// A leftover would not show in any answer for long, and a restart would clear it away.
+/// A leaked index entry would go unnoticed in responses for a long time, and a restart would remove it.
 #[test]
 fn ended_grants_and_waits_leave_no_index_entries() {
     let Fixture { mut log, held, sessions, shared, .. } = fixture();

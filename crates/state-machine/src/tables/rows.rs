@@ -1,7 +1,7 @@
-//! The rows of the tables.
+//! Row types.
 //!
-//! What follows from other rows is not stored, and is rebuilt on restore. Leases and grants know the slots of the rows
-//! that they refer to. [`super::stored`] puts the names in when they are encoded.
+//! Derived data is not stored; it is rebuilt on restore. In memory, leases and grants refer to other rows by slot.
+//! [`super::stored`] replaces the slots with keys for encoding.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -21,11 +21,11 @@ use crate::{
     Limits, LogTime, LossReason, Mode, Rejection, ReplacedCluster, RequestId,
 };
 
-/// Stands for the session of an actor that uses holds, because each of these has a lease of its own. No lease has this
-/// id.
+/// Takes the place of the session ID for actors that use holds, since each hold has its own lease. No lease has this
+/// ID.
 pub const HOLD_ACTOR_SCOPE: LeaseId = LeaseId(0);
 
-/// All state that is in no table.
+/// State that is not part of any table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) cluster: Option<ClusterId>,
@@ -38,7 +38,7 @@ pub(crate) struct Header {
     pub(crate) next_waiter: u64,
     pub(crate) next_sequence: u64,
     pub(crate) next_delay: u64,
-    /// For every namespace without limits of its own.
+    /// The cluster-wide limits, which apply unless a namespace overrides them.
     pub(crate) limits: Limits,
 }
 
@@ -62,45 +62,45 @@ impl Default for Header {
     }
 }
 
-/// The right to hold locks for a limited time. Grants hang on it.
+/// The right to hold locks for a limited time. Every grant is attached to a lease.
 #[derive(Debug)]
 pub(crate) struct Lease {
     pub(crate) namespace: SlotId,
     pub(crate) ttl_ms: u64,
     pub(crate) deadline: LogTime,
     pub(crate) renewal_state: RenewalState,
-    /// How many of its grants were ended by force.
+    /// Number of this lease's grants that were force-released.
     pub(crate) forced_releases: u32,
-    /// Set for a session, which is a lease that a client opened itself.
+    /// Set if the lease is a session, that is, one that a client opened explicitly.
     pub(crate) session: Option<Box<Session>>,
     pub(crate) grants: TokenList,
-    /// The deadline in the index, which can be an earlier one: see [`super::deadlines`].
+    /// The deadline in the index, which can be earlier than `deadline`. See [`super::deadlines`].
     pub(crate) indexed_deadline: LogTime,
     pub(crate) dirty_state: DirtyState,
 }
 
 impl Lease {
-    /// The lease by which the actors of its grants are known. `own` is its id.
+    /// Returns the lease ID that scopes the actors of this lease's grants. `id` is this lease's ID.
     pub(crate) fn actor_scope(&self, id: LeaseId) -> LeaseId {
         if self.renewal_state.is_hold() { HOLD_ACTOR_SCOPE } else { id }
     }
 }
 
-/// The contact with the holder of a lease. From 2 on, the number counts its renewals. (It is encoded like an enum,
-/// which it was before renewals were counted.)
+/// Whether and how often the holder has renewed a lease. Values from 2 up count renewals. The encoding is compatible
+/// with the enum used by format levels that do not count renewals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RenewalState(u32);
 
 impl RenewalState {
-    /// It was answered at once, and has sent nothing since.
+    /// Granted immediately and not renewed since.
     pub(crate) const CONFIRMED: Self = Self(0);
-    /// Its grant ended a wait, and it has sent nothing since. Never for a session.
+    /// Granted after a wait, with no request from the holder since. Never used for sessions.
     pub(crate) const UNCONFIRMED: Self = Self(1);
-    /// The same as [`Self::CONFIRMED`], for the lease of a hold. Each send of its client renews it, so none need be
-    /// confirmed. The bit stays for the life of the lease.
+    /// Like [`Self::ANSWERED`], but for the lease of a hold. Every request from its client renews it, so it needs no
+    /// confirmation. The bit stays set for the life of the lease.
     pub(crate) const HOLD_FLAG: Self = Self(1 << 31);
 
-    /// Whether the lease ends with the first of its grants that ends.
+    /// Returns whether this is the lease of a hold, which ends as soon as any of its grants ends.
     pub(crate) fn is_hold(self) -> bool {
         self.0 & Self::HOLD_FLAG.0 != 0
     }
@@ -123,17 +123,17 @@ pub(crate) struct Session {
     pub(crate) owner: Arc<str>,
     pub(crate) metadata: Box<str>,
     pub(crate) since: LogTime,
-    /// Hash of the command that opened it.
+    /// Hash of the command that opened the session.
     pub(crate) body_hash: BodyHash,
-    /// Its waiting requests. An upgrade is not among them: it hangs on its grant.
+    /// The session's waiters, excluding upgrades, which are attached to their grants.
     #[serde(skip)]
     pub(crate) waits: BTreeSet<WaiterId>,
-    /// How many locks these requests await.
+    /// Total number of locks that these waiters request.
     #[serde(skip)]
     pub(crate) queued_lock_count: u32,
 }
 
-/// A lock that is held.
+/// A held lock.
 #[derive(Debug)]
 pub(crate) struct Grant {
     pub(crate) slots: GrantSlots,
@@ -144,7 +144,7 @@ pub(crate) struct Grant {
     pub(crate) dirty_state: DirtyState,
 }
 
-/// The slots of the rows that a grant refers to. They exist as long as the grant does.
+/// The slots of the rows that a grant refers to. Those rows outlive the grant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct GrantSlots {
     pub(crate) lock: SlotId,
@@ -152,14 +152,13 @@ pub(crate) struct GrantSlots {
     pub(crate) request: SlotId,
 }
 
-/// A lock that an acquire asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RequestedLock {
     pub(crate) lock: LockKey,
     pub(crate) mode: Mode,
 }
 
-/// What an acquire asks for. A waiter keeps it, and grants are made from it.
+/// The parameters of an acquire. A waiter stores its claim, and grants are created from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claim {
     pub(crate) request: RequestId,
@@ -167,13 +166,14 @@ pub(crate) struct Claim {
     /// Distinct locks, at least one.
     pub(crate) locks: Box<[RequestedLock]>,
     pub(crate) lease: LeaseRequest,
-    /// Empty for a convert, like all that follows except the actor: its grant keeps what it has.
+    /// Empty for a convert, as is everything in `extras` except the actor. The converted grant keeps its existing
+    /// values.
     pub(crate) owner: Arc<str>,
     pub(crate) extras: Extras,
 }
 
 impl Claim {
-    /// The token of the grant that this one is to replace.
+    /// Returns the token of the grant that this claim converts, if any.
     pub(crate) fn converted_token(&self) -> Option<FencingToken> {
         match self.lease {
             LeaseRequest::Convert { token } => Some(token),
@@ -181,7 +181,7 @@ impl Claim {
         }
     }
 
-    /// How many lock-delays it may cause.
+    /// Returns the number of lock delays that this claim may cause.
     pub(crate) fn lock_delay_count(&self) -> usize {
         if self.extras.lock_delay_ms == 0 { 0 } else { self.locks.len() }
     }
@@ -199,19 +199,19 @@ pub(crate) struct Waiter {
 
 tail!(Waiter: Waiter { claim: Claim { extras, .. }, .. } => extras);
 
-/// What is known of a request id.
+/// The recorded state of a request ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
-    /// The last attempt that was applied or cancelled.
+    /// The last attempt that was applied or canceled.
     pub(crate) attempt: Attempt,
-    /// Hash of the acquire's body. None: only its cancel was seen.
+    /// Hash of the acquire's body, or `None` if only a cancel has been applied.
     pub(crate) body_hash: Option<BodyHash>,
     pub(crate) state: RequestState,
     pub(crate) dirty_state: DirtyState,
 }
 
-/// Added to the stored attempt if the request was [asked again](Request::asked_again). A row without it has the same
-/// bytes as below [`crate::LEVEL_RESEND_TRACKING`].
+/// Set in the stored attempt if the request was [resent](Request::asked_again). Without it, the encoding is the same as
+/// below [`crate::LEVEL_REPEATS`].
 const RESENT_FLAG: u64 = 1 << 32;
 
 impl Serialize for Request {
@@ -237,11 +237,12 @@ pub(crate) enum RequestState {
         #[serde(skip)]
         resent: bool,
     },
-    /// Its tokens are `locks` numbers from `first` on. `live` of them are still held.
+    /// The request was granted `lock_count` consecutive tokens starting at `first_token`, of which `live_grant_count`
+    /// are still held.
     Granted {
         first_token: FencingToken,
         lock_count: u32,
-        /// It is a convert, so its grant took the place of another one.
+        /// Whether the request is a convert, whose grant replaced another one.
         converted: bool,
         #[serde(skip)]
         live_grant_count: u32,
@@ -249,18 +250,18 @@ pub(crate) enum RequestState {
         #[serde(skip)]
         resent: bool,
     },
-    /// A try was refused because a lock was held. This is remembered so that a delayed earlier attempt has no effect. A
-    /// repeated send is told who holds the lock then.
+    /// A try-lock was denied because a lock was held. This is recorded so that a delayed earlier attempt has no effect.
+    /// The response to a duplicate reports the lock's current holders.
     Held { until: LogTime },
-    /// Refused because of the state of the tables. This is remembered for the same reason, and a repeated send is told
-    /// the same.
+    /// The request was rejected because of the current state. This is also recorded so that a delayed attempt has no
+    /// effect. A duplicate gets the same rejection.
     Rejected { rejection: Box<RecordedRejection>, until: LogTime },
     /// A tombstone: the wait or the grant has ended.
     Ended { reason: LossReason, token: Option<NonZeroToken>, until: LogTime },
 }
 
 impl RequestState {
-    /// The same state with this value of [`Request::asked_again`].
+    /// Returns this state with the [`Request::asked_again`] flag set to `value`.
     pub(crate) fn resent(mut self, value: bool) -> Self {
         if let Self::Waiting { resent, .. } | Self::Granted { resent, .. } = &mut self {
             *resent = value;
@@ -269,14 +270,14 @@ impl RequestState {
     }
 }
 
-/// Never 0, so that an optional token takes no more room.
+/// Nonzero so that an optional token needs no extra space.
 pub(crate) type NonZeroToken = NonZeroU64;
 
 pub(crate) fn to_fencing_token(number: Option<NonZeroToken>) -> Option<FencingToken> {
     number.map(|number| FencingToken(number.get()))
 }
 
-/// A refusal that could turn out differently later.
+/// A rejection that depends on the state, so the same request could succeed later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RecordedRejection {
     Rejected(Rejection),
@@ -288,14 +289,14 @@ impl Request {
         Self { attempt, body_hash, state, dirty_state: DirtyState::default() }
     }
 
-    /// Whether another send of the request was applied: while it waits, of the same attempt, and since its grant, of
-    /// any. Then several calls may tell the client of the grant, so none of them may take it back alone. (The state has
-    /// room for this.)
+    /// Returns whether a duplicate of the request has been applied: one with the same attempt while it was waiting, or
+    /// any attempt since it was granted. Several calls may then report the grant to the client, so no single call may
+    /// undo it. The flag is stored in `RequestState`, which has spare space.
     pub(crate) fn was_resent(&self) -> bool {
         matches!(self.state, RequestState::Waiting { resent: true, .. } | RequestState::Granted { resent: true, .. })
     }
 
-    /// The last moment at which this is remembered. None while it waits or holds.
+    /// Returns the last log time at which the request is retained, or `None` while it is waiting or holds locks.
     pub(crate) fn retention_deadline(&self) -> Option<LogTime> {
         match &self.state {
             RequestState::Waiting { .. } | RequestState::Granted { .. } => None,
@@ -311,13 +312,13 @@ impl RequestState {
         Self::Ended { reason, token: token.and_then(|token| NonZeroToken::new(token.0)), until }
     }
 
-    /// Whether it waits or holds.
+    /// Returns whether the request is waiting or holds locks.
     pub(crate) fn is_live(&self) -> bool {
         matches!(self, Self::Waiting { .. } | Self::Granted { .. })
     }
 }
 
-/// The mark of a client instance. Requests with lower counters are refused.
+/// The low-water mark of a client instance. Requests with lower counters are rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClientInstance {
     pub(crate) low_water_mark: u64,
@@ -331,15 +332,15 @@ pub(crate) struct ClientInstance {
 
 tail!(ClientInstance {});
 
-/// Why a lock was last lost.
+/// Records why a lock was most recently lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LossRecord {
-    /// Its age: the lowest number is forgotten first.
+    /// The record with the lowest sequence number is evicted first.
     pub(crate) sequence: u64,
     pub(crate) token: FencingToken,
     pub(crate) reason: LossReason,
     pub(crate) at: LogTime,
-    /// The reason that a forced release gave.
+    /// The reason given for a force-release.
     pub(crate) note: Option<Box<str>>,
     #[serde(skip)]
     pub(crate) dirty_state: DirtyState,
@@ -348,12 +349,12 @@ pub(crate) struct LossRecord {
 tail!(LossRecord {});
 tail!((LockKey, LossRecord): (_, loss) => loss);
 
-/// A lock that cannot be granted for now.
+/// A period during which a lock cannot be granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LockDelay {
-    /// Names it in the deadline index.
+    /// Identifies the delay in the deadline index.
     pub(crate) number: u64,
-    /// Its last moment.
+    /// End of the delay, inclusive.
     pub(crate) until: LogTime,
     #[serde(skip)]
     pub(crate) dirty_state: DirtyState,
@@ -361,18 +362,18 @@ pub(crate) struct LockDelay {
 
 tail!(LockDelay {});
 
-/// Why a lease ended.
+/// Records why a lease ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseEnd {
-    /// Its age: the lowest number is forgotten first.
+    /// The record with the lowest sequence number is evicted first.
     pub(crate) sequence: u64,
     pub(crate) reason: LossReason,
 }
 
-/// What the cluster remembers of its founding. One that took nobody's place has no such row.
+/// Details of the restore that created this cluster. Absent if the cluster did not replace another one.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RestoreRecord {
-    /// The last moment of the quiet time. None once the cluster has opened.
+    /// End of the grace period, inclusive, or `None` once it is over.
     pub(crate) grace_period_end: Option<LogTime>,
     pub(crate) replaced_clusters: Vec<ReplacedCluster>,
     #[serde(skip)]

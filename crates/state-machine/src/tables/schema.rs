@@ -1,4 +1,4 @@
-//! All tables, the views of them that the rules get, and the namespaces.
+//! The `Tables` struct, its accessors, and namespace bookkeeping.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,15 +25,14 @@ use crate::{FencingToken, LeaseId, LogTime, RequestId};
 /// A namespace with leases or waiters.
 #[derive(Debug, Default)]
 pub(crate) struct Namespace {
-    /// Leases, and waiters that will make one.
+    /// Number of leases, plus waiters that will create one.
     pub(crate) lease_count: u64,
     pub(crate) sessions: BTreeSet<LeaseId>,
 }
 
-/// A task of a session. The deadlock search asks which actor waits for which.
+/// A task within a session. Deadlock detection determines which actors wait for each other.
 pub(crate) type Actor = (LeaseId, Box<str>);
 
-/// The grants and waits of an actor.
 #[derive(Debug, Default)]
 pub(crate) struct ActorUsage {
     pub(crate) grant_count: usize,
@@ -50,10 +49,10 @@ pub(crate) struct Tables {
     pub(super) grants: Table<FencingToken, Grant>,
     pub(super) waiters: Table<WaiterId, Waiter>,
     pub(super) requests: Requests,
-    /// Part of the rows of requests. Few have it, and a field would cost every lock 8 bytes of memory.
+    /// Part of the request rows, stored separately because few requests have it and a field would add 8 bytes per lock.
     pub(super) shared_details: BTreeMap<RequestId, Extras>,
     pub(super) instances: Table<u64, ClientInstance>,
-    /// The instance of the client whose command runs: see [`Requests::set_current_client`].
+    /// Cached slot of the client instance whose command is being applied. See [`Requests::set_current_client`].
     pub(super) current_instance: SlotId,
     pub(super) losses: Losses,
     pub(super) lease_ends: LeaseEnds,
@@ -65,25 +64,25 @@ pub(crate) struct Tables {
     pub(super) access: AccessTable,
     pub(super) owners: Owners,
 
-    // From here on everything is derived from the rows above.
+    // The remaining fields are derived from the rows above.
     pub(super) namespaces: Namespaces,
-    /// The namespace that was used last. The next command mostly names the same.
+    /// Slot of the most recently used namespace, which the next command usually uses too.
     last_namespace: SlotId,
     pub(super) locks: Locks,
     pub(super) deadlines: DeadlineIndex,
     pub(super) delays_by_number: BTreeMap<u64, LockKey>,
-    /// Lock-delays that run, and those that grants and waiters may cause.
+    /// Number of active lock delays, plus those that grants and waiters may cause.
     pub(super) lock_delays: usize,
-    /// Leases that are sessions.
+    /// Number of leases that are sessions.
     pub(super) sessions: usize,
     pub(super) actors: BTreeMap<Actor, ActorUsage>,
     pub(super) owner_interner: StringInterner,
-    /// Another one after each change of limits, and in each process and machine.
+    /// Identifies the current limits by pointer. Replaced whenever limits change, and distinct for each state machine.
     pub(super) limits_in_force: Arc<()>,
     pub(super) tracker: ChangeTracker,
 }
 
-/// Lets the rules read these fields.
+/// Generates read-only accessors for the given fields.
 macro_rules! getters {
     ($($field:ident: $type:ty,)*) => {$(
         pub(crate) fn $field(&self) -> &$type {
@@ -116,17 +115,17 @@ impl Tables {
         limits_in_force: Arc<()>,
     }
 
-    /// The header is encoded anew for every hash, so it may change without the ledger.
+    /// The header is re-encoded for every hash, so changes to it need not be tracked.
     pub(crate) fn header_mut(&mut self) -> &mut Header {
         &mut self.header
     }
 
-    /// Outside the tables, only what a lock notes about its scans can change through this.
+    /// Code outside this module can use this only to update a lock's scan state.
     pub(crate) fn lock_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
         self.locks.get_mut(name)
     }
 
-    /// An owner, in the allocation that it has already if it was used lately.
+    /// Reuses the allocation if the same owner was seen recently.
     pub(crate) fn intern_owner(&mut self, owner: &str) -> Arc<str> {
         self.owner_interner.intern(owner)
     }
@@ -135,7 +134,7 @@ impl Tables {
         self.header.now
     }
 
-    /// Whether this deadline has passed.
+    /// Returns whether `deadline` has passed.
     pub(crate) fn is_due(&self, deadline: LogTime) -> bool {
         self.now() > deadline
     }
@@ -148,12 +147,12 @@ impl Tables {
         self.namespaces.find_with_hint(self.last_namespace, name)
     }
 
-    /// The text of a namespace. All rows of a namespace share one allocation.
+    /// Returns the shared allocation of a namespace name, which all rows in the namespace use.
     pub(crate) fn intern_namespace(&self, name: &str) -> Arc<str> {
         self.find_namespace(name).map_or_else(|| name.into(), |slot| self.namespaces.row(slot).key.clone())
     }
 
-    /// The slot of a namespace. A new one is added for the lease that follows.
+    /// Returns the slot of a namespace, inserting it if necessary. The caller must then add a lease to it.
     pub(crate) fn find_or_insert_namespace(&mut self, name: &Arc<str>) -> SlotId {
         let slot =
             self.find_namespace(name).unwrap_or_else(|| self.namespaces.insert_new(name.clone(), Namespace::default()));
@@ -161,12 +160,11 @@ impl Tables {
         slot
     }
 
-    /// The namespace of a lease.
     pub(crate) fn namespace_of(&self, lease: &Lease) -> &Arc<str> {
         &self.namespaces.row(lease.namespace).key
     }
 
-    /// The leases of a namespace, with those that its waiters will make.
+    /// Returns the number of leases in a namespace, including those that its waiters will create.
     pub(crate) fn lease_count_in(&self, namespace: &str) -> u64 {
         self.namespace(namespace).map_or(0, |n| n.lease_count)
     }

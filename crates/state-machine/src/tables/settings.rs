@@ -1,4 +1,4 @@
-//! Changes what operators set: limits of namespaces, access, and the quiet time.
+//! Updates operator settings: namespace limits, access control and the grace period.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,10 +16,10 @@ use crate::codec::tail;
 use crate::{AccessEntry, Limit, Limits, LogTime, ReplacedCluster};
 
 impl Tables {
-    /// The limits in force for a namespace.
+    /// Returns the effective limits of a namespace.
     pub(crate) fn limits(&self, namespace: &str) -> Cow<'_, Limits> {
         let cluster = &self.header.limits;
-        // The usual case, and an acquire asks several times.
+        // Fast path for the common case. Each acquire calls this several times.
         if self.own_limits.len() == 0 {
             return Cow::Borrowed(cluster);
         }
@@ -34,7 +34,6 @@ impl Tables {
         }
     }
 
-    /// The limits that are a namespace's own.
     pub(crate) fn limit_overrides_of(&self, namespace: &str) -> BTreeMap<Limit, u64> {
         match self.own_limits.find(namespace).map(|slot| &self.own_limits.value_at(slot).overrides) {
             None => BTreeMap::new(),
@@ -45,7 +44,7 @@ impl Tables {
         }
     }
 
-    /// Replaces all that is a namespace's own. None: it shares all limits with the cluster.
+    /// Replaces a namespace's overrides. With `None`, the namespace inherits all limits from the cluster.
     pub(crate) fn set_limit_overrides(&mut self, namespace: &str, overrides: Option<LimitOverrides>) {
         let namespace = self.intern_namespace(namespace);
         let found = self.own_limits.find(&*namespace);
@@ -70,7 +69,7 @@ impl Tables {
         }
     }
 
-    /// Adds a row that is read back.
+    /// Adds a row read from a checkpoint or snapshot.
     pub(super) fn restore_limit_overrides(
         &mut self,
         namespace: Arc<str>,
@@ -85,7 +84,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Tells [`crate::LongestLeaseScan`] that limits have changed.
+    /// Signals to [`crate::LongestLease`] that the limits have changed.
     pub(crate) fn bump_limits_version(&mut self) {
         self.limits_in_force = Arc::default();
     }
@@ -108,7 +107,7 @@ impl Tables {
         self.access.replace(principal_id, None, &mut self.tracker);
     }
 
-    /// Takes over who may do what in a cluster that is lost.
+    /// Imports the principals and access settings of the cluster being replaced.
     pub(crate) fn import_access_entries(&mut self, entries: &[AccessEntry], required: bool) {
         for entry in entries {
             if self.access.is_valid_new_entry(entry) {
@@ -125,7 +124,7 @@ impl Tables {
         self.origin = Some(RestoreRecord { grace_period_end: Some(grace_period_end), replaced_clusters, dirty_state });
     }
 
-    /// Moves the end of the quiet time. None opens the cluster.
+    /// Moves the end of the grace period. `None` ends it.
     pub(crate) fn set_grace_period_end(&mut self, until: Option<LogTime>) {
         let record = self.origin.as_mut().expect("a cluster in its quiet time has an origin");
         record.dirty_state =

@@ -1,9 +1,8 @@
-//! Encodes changed rows, and counts them in the state hash.
+//! Encodes changed rows and adds them to the state hash.
 //!
-//! Nodes compare this hash every 64 entries, and at most [`DIRTY_ROWS_MAX`] rows wait to be counted. The encoded rows are
-//! kept for the checkpoint. So taking them for it only moves a map, and they are sorted after the lock of the tables is
-//! released. If a checkpoint encoded all of them at once under that lock, it would hold up a thread that heartbeats
-//! need.
+//! Nodes compare this hash every 64 entries, and at most [`SETTLE_ROWS`] rows wait to be hashed. The encoded rows are
+//! kept for the checkpoint, so taking them only moves a map, and they are sorted after the state lock is released.
+//! Encoding all of them under that lock would block a thread that heartbeats need.
 
 use super::change_tracker::{self, ChangedRows, DirtyRow, DirtyState};
 use super::keys::{HEADER_KEY, RowKey};
@@ -11,16 +10,16 @@ use super::schema::Tables;
 use crate::codec;
 use crate::codec::tail;
 
-/// How many changed rows may wait to be encoded. So many take some 10 ms.
+/// Maximum number of dirty rows waiting to be encoded. Encoding this many takes about 10 ms.
 const DIRTY_ROWS_MAX: usize = 8_192;
 
 impl Tables {
-    /// The encoded value of a row. None: there is no such row.
+    /// Returns the encoded value of a row, or `None` if the row does not exist.
     pub(crate) fn encode_row(&self, key: &RowKey) -> Option<Vec<u8>> {
         match key {
             RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
                 let overrides = &self.own_limits.get(namespace)?.overrides;
-                // The namespace may have the other kind of row by now.
+                // The namespace may have switched to the other kind of row.
                 (overrides.row_key(namespace.clone()) == *key).then(|| overrides.encode())
             }
             RowKey::Lease(lease) => self.leases.get(lease).map(|lease| lease.encode(&self.namespaces)),
@@ -82,19 +81,18 @@ impl Tables {
         self.encode_row(key).map_or(DirtyRow::Removed, DirtyRow::Changed)
     }
 
-    /// Hash of all rows, header included.
+    /// Returns the hash of all rows, including the header.
     pub(crate) fn state_hash(&mut self) -> u128 {
         let sum = self.hash_dirty_rows();
         sum.wrapping_add(change_tracker::row_hash(HEADER_KEY, &tail::encode(&self.header)))
     }
 
-    /// The same without keeping what it computes.
+    /// Like `state_hash`, but does not cache the result.
     pub(crate) fn peek_state_hash(&self) -> u128 {
         let sum = self.tracker.peek_hash(|key| self.encode_row(key));
         sum.wrapping_add(change_tracker::row_hash(HEADER_KEY, &tail::encode(&self.header)))
     }
 
-    /// Updates the hash if many rows wait for it.
     pub(crate) fn hash_dirty_rows_if_needed(&mut self) {
         if self.tracker.dirty_row_count() > DIRTY_ROWS_MAX {
             self.hash_dirty_rows();
@@ -108,7 +106,7 @@ impl Tables {
         sum
     }
 
-    /// The rows that changed since the last call, without the header.
+    /// Takes the rows that changed since the last call, excluding the header.
     pub(crate) fn take_changed_rows(&mut self) -> ChangedRows {
         self.hash_dirty_rows();
         self.tracker.take_changes()
@@ -128,7 +126,7 @@ impl Tables {
         self.own_limits.iter().map(|(namespace, found)| found.overrides.row_key(namespace.clone()))
     }
 
-    /// All keys except that of the header, in order.
+    /// Iterates over all row keys except the header's, in ascending order.
     pub(crate) fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
         self.limit_override_keys()
             .filter(|key| matches!(key, RowKey::AllLimits(_)))

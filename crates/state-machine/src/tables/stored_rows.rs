@@ -1,8 +1,8 @@
-//! Leases, grants and requests as they are stored.
+//! The stored form of leases, grants and requests.
 //!
-//! A stored lease contains its namespace, and a stored grant its lock, its lease and its request. In memory these names
-//! exist once, and leases and grants know only the slots. So a held lock takes at most 400 bytes (`tests/memory.rs`). A
-//! row is put together when it is hashed or written.
+//! A stored lease contains its namespace, and a stored grant contains the keys of its lock, lease and request. In
+//! memory, each key exists once and is referred to by slot, so a held lock uses at most 400 bytes (`tests/memory.rs`).
+//! The stored form is built when a row is hashed or written.
 
 use std::borrow::Cow;
 use std::sync::Arc;

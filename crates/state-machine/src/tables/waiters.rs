@@ -1,4 +1,4 @@
-//! Changes waiters, and the queues that they stand in.
+//! Updates waiters and the queues that they are in.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ impl Tables {
         }
     }
 
-    /// The lease that the grants of a claim will hang on, if it exists already.
+    /// Returns the lease that a claim's grants will be attached to, if it already exists.
     pub(crate) fn lease_of_claim(&self, claim: &Claim) -> Option<LeaseId> {
         self.lease_of_lease_request(claim.lease)
     }
@@ -58,7 +58,7 @@ impl Tables {
         }
     }
 
-    /// Whether a lock is held under a lease.
+    /// Returns whether `lock` is held under `lease`.
     pub(crate) fn is_held_under(&self, lease: LeaseId, lock: &LockKey) -> bool {
         let (Some(lease), Some(lock)) = (self.leases.find(&lease), self.locks.find(lock)) else { return false };
         let (lease_grants, holders) =
@@ -68,19 +68,19 @@ impl Tables {
         shorter.iter().any(|token| self.grants.get(token).is_some_and(|grant| is_match(grant.slots)))
     }
 
-    /// How many locks are held and awaited under a session.
+    /// Returns the number of locks that a session holds or is waiting for.
     pub(crate) fn session_lock_count(&self, session: LeaseId) -> usize {
         let Some(lease) = self.leases.get(&session) else { return 0 };
         let queued = lease.session.as_ref().map_or(0, |session| session.queued_lock_count);
         lease.grants.as_slice().len() + queued as usize
     }
 
-    /// The actor of a claim, for the deadlock search.
+    /// Returns the actor of a claim, for deadlock detection.
     pub(super) fn actor_of(&self, claim: &Claim) -> Option<Actor> {
         self.actor_ref_of(claim).map(|(lease, actor)| (lease, actor.into()))
     }
 
-    /// The same without a copy.
+    /// Like `actor_of`, but borrows the name.
     pub(crate) fn actor_ref_of<'a>(&self, claim: &'a Claim) -> Option<(LeaseId, &'a str)> {
         let actor = claim.extras.actor()?;
         let lease = match claim.lease {
@@ -104,7 +104,7 @@ impl Tables {
         waiter.deadline = deadline;
     }
 
-    /// Replaces the lease that a waiter will get with its grant by another one of the same kind.
+    /// Replaces a waiter's lease request with another of the same kind.
     pub(crate) fn set_waiter_lease(&mut self, id: WaiterId, lease: LeaseRequest) {
         let waiter = self.waiters.get_mut(&id).expect("a waiter that is re-armed exists");
         waiter.dirty_state =
@@ -145,7 +145,7 @@ impl Tables {
         Some(waiter)
     }
 
-    /// The waiting request that would convert this grant.
+    /// Returns the pending upgrade of this grant, if any.
     pub(crate) fn upgrade_of(&self, token: FencingToken) -> Option<WaiterId> {
         let upgrade = self.locks.lock_at(self.grants.get(&token)?.slots.lock).pending_upgrade()?;
         self.waiters
@@ -154,14 +154,14 @@ impl Tables {
             .then_some(upgrade)
     }
 
-    /// Marks a waiter that was just queued with its caller.
+    /// Records the principal that owns a newly queued waiter.
     pub(crate) fn set_waiter_owner(&mut self, waiter: WaiterId, principal_id: PrincipalId) {
         let dirty_state = self.tracker.record_insert(RowKey::WaiterOwner(waiter));
         self.owners.add_waiter(waiter, OwnerRow { principal_id, dirty_state });
     }
 
-    /// Whether a waiter fits at all its locks now. If not, it is examined again only when the first lock that blocks it
-    /// changes.
+    /// Returns whether all of a waiter's locks admit it now. If not, arranges for the waiter to be re-examined only
+    /// when the first blocking lock changes.
     pub(crate) fn check_grantable(&mut self, id: WaiterId) -> bool {
         let Some(Waiter { claim, .. }) = self.waiters.get(&id) else { return false };
         let is_upgrade = claim.converted_token().is_some();
@@ -179,7 +179,7 @@ impl Tables {
         false
     }
 
-    /// The owner that a request names, or for a convert that of its grant.
+    /// Returns the owner in the claim or, for a convert, the owner of the existing grant.
     pub(crate) fn owner_of(&self, claim: &Claim) -> Arc<str> {
         let held = claim.converted_token().and_then(|token| self.grants.get(&token));
         held.map_or(&claim.owner, |grant| &grant.owner).clone()

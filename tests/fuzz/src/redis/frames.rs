@@ -1,9 +1,10 @@
-//! What comes over a connection: decoded alike wherever it is cut, understood or refused, evaluated, answered.
+//! Fuzzes the Redis request path: decoding, parsing, evaluation and reply encoding. Decoding must not depend on how the
+//! input is split.
 
 use bytes::{Bytes, BytesMut};
 use leasehold_redis::{Command, Decoder, Entry, HeldKey, Protocol, Reply, parse};
 
-/// However it is said, a line of a reply is one line.
+/// Checks that a status or error reply encodes to a single line in both protocol versions.
 fn check_reply_encoding(reply: &Reply) {
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut out = BytesMut::new();
@@ -15,7 +16,7 @@ fn check_reply_encoding(reply: &Reply) {
     }
 }
 
-/// The first byte says where to cut.
+/// The first input byte selects the chunk size.
 pub fn run(data: &[u8]) -> bool {
     let Some((chunk_size, bytes)) = data.split_first() else { return false };
     let unsplit = Decoder::decode_chunks([bytes]);

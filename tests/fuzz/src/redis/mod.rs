@@ -1,4 +1,4 @@
-//! What comes over a connection of the Redis protocol, and the scripts in it.
+//! Fuzz targets for Redis protocol frames and scripts.
 
 mod frames;
 mod scripts;

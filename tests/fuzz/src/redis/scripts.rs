@@ -1,4 +1,4 @@
-//! Programs: as text, and as the generator of the tests writes them from the same bytes.
+//! Fuzzes Redis scripts. Each input is used both as source text and to drive the tests' script generator.
 
 use bytes::Bytes;
 use leasehold_redis::{Effect, Entry, HeldKey, Script};

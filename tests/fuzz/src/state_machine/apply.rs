@@ -1,4 +1,4 @@
-//! `apply`, on entries that decode from the input, and on entries drawn from it.
+//! Fuzzes `apply` with entries that are either decoded or generated from the input.
 
 use bytes::Bytes;
 use leasehold_state_machine::{Batch, Bounds, Effects, EventKind, LeaderStamp, codec};
@@ -7,17 +7,17 @@ use super::generate::{self, CommandHistory};
 use super::invariants::CheckedMachine;
 use crate::draw::Choices;
 
-/// Entries of one input.
+/// Maximum number of entries per input.
 const ENTRIES_MAX: usize = 24;
 const SEED_LOGS: u8 = 6;
 
-/// One applied entry of a drawn log.
+/// An entry of a generated log, with the effects of applying it.
 pub struct AppliedEntry {
     pub batch: Batch,
     pub effects: Effects,
 }
 
-/// Entries as they lie in a log: the length of each (two bytes), then its bytes.
+/// Applies encoded log entries, each preceded by a two-byte length.
 pub fn run_bytes(data: &[u8]) -> bool {
     let mut checked = CheckedMachine::new(Bounds::default());
     let mut choices = Choices::new(data);
@@ -50,7 +50,7 @@ pub fn bytes_seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Entries by choice; see [`generate`].
+/// Applies entries generated from the input; see [`generate`].
 pub fn run_generated(data: &[u8]) -> bool {
     !generate_and_apply(data).is_empty()
 }
@@ -59,12 +59,12 @@ pub fn generated_seeds() -> Vec<Vec<u8>> {
     seed_logs()
 }
 
-/// All entries of the seeds.
+/// Returns the entries of all seed logs.
 pub fn seed_entries() -> Vec<AppliedEntry> {
     seed_logs().iter().flat_map(|log| generate_and_apply(log)).collect()
 }
 
-/// Applies a drawn log, watched.
+/// Generates a log from `data` and applies it, checking the invariants after each entry.
 pub fn generate_and_apply(data: &[u8]) -> Vec<AppliedEntry> {
     let mut choices = Choices::new(data);
     let bounds = generate_bounds(&mut choices);
@@ -112,7 +112,7 @@ fn generate_bounds(choices: &mut Choices<'_>) -> Bounds {
     }
 }
 
-/// Choices without a pattern, the same every time.
+/// Returns deterministic pseudorandom inputs for the generator.
 fn seed_logs() -> Vec<Vec<u8>> {
     let log = |seed: u8| {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(u64::from(seed) + 1);

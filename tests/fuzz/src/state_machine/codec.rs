@@ -1,4 +1,4 @@
-//! Bytes of batches, commands and outcomes: refused, or what is understood is written and understood alike.
+//! Fuzzes the decoders for batches, commands and outcomes. Any input that decodes must survive a round trip.
 
 use leasehold_state_machine::{Command, Outcome, codec};
 

@@ -1,4 +1,4 @@
-//! Files: small records, and snapshots as they come in from a peer.
+//! Fuzzes record files, and snapshots received from a peer.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 /// Magic, version, length, CRC.
 const RECORD_HEADER_BYTES: usize = 17;
 
-/// A folder of one run, removed with it. Point TMPDIR at memory: there an fsync costs nothing.
+/// A temporary directory for one run, removed on drop. Point `TMPDIR` at a tmpfs to make fsync free.
 pub struct ScratchDir(pub PathBuf);
 
 impl ScratchDir {
@@ -35,7 +35,7 @@ impl Drop for ScratchDir {
     }
 }
 
-/// A record file; with an odd first byte its length and CRC are put right.
+/// Reads the input as a record file. If the first byte is odd, the length and CRC are fixed up first.
 pub fn run_records(data: &[u8]) -> bool {
     let Some((mode, content)) = data.split_first() else { return false };
     let mut content = content.to_vec();
@@ -69,8 +69,8 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
     payloads.into_iter().map(seed).collect()
 }
 
-/// A snapshot that is received. The first byte: whether its CRC is put right, whether it must be of a cluster, whether
-/// its pieces come in another order; the second: how long the pieces are.
+/// Receives the input as a snapshot. The bits of the first byte select whether to fix up the CRC, require a cluster id,
+/// and reverse the chunks. The second byte selects the chunk size.
 pub fn run_snapshots(data: &[u8]) -> bool {
     let mut choices = Choices::new(data);
     let (mode, chunk) = (choices.byte(), usize::from(choices.byte()) + 1);
@@ -96,7 +96,7 @@ pub fn run_snapshots(data: &[u8]) -> bool {
     let Ok(mut state) = received.load() else { return false };
     let head = head.expect("the state has a header");
     assert_eq!((head.applied, head.cluster), (state.applied(), state.cluster()));
-    // As long as its own, whatever it is made of.
+    // Any state that loads must be written back byte for byte.
     let written = SnapshotFile::write_state(&scratch.0, &mut state).expect("a snapshot in a temporary folder");
     assert_eq!(fs::read(written.path).expect("what was written"), sent, "what was read is written otherwise");
     true

@@ -1,5 +1,5 @@
-//! Batches of commands from choices: few names, clients and tokens, so that they meet; now and then numbers from the
-//! ends of their range.
+//! Generates batches of commands from fuzzer input. Uses few names, clients and tokens so that commands interact, and
+//! occasionally uses boundary values.
 
 use std::collections::VecDeque;
 
@@ -18,10 +18,10 @@ const SAMPLE_STRINGS: [&str; 5] = ["o", "", "owner", "\n", "a much longer text t
 const COUNTER_START: u64 = 1_700_000_000 << 20;
 const SESSIONS: u8 = 3;
 const COMMANDS_MAX: u8 = 6;
-/// Grants that later commands may name.
+/// Number of recent acquires, grants and leases that later commands can refer to.
 const HISTORY_LEN_MAX: usize = 16;
 
-/// What was said and granted before, for commands that name it.
+/// Recent requests and grants, for later commands to refer to.
 #[derive(Debug, Default)]
 pub struct CommandHistory {
     acquires: VecDeque<Acquire>,
@@ -61,7 +61,7 @@ fn command(not_after: Option<LogTime>, operation: Operation) -> Command {
     Command { principal: None, not_after, operation }
 }
 
-/// The next entry's batch, stamped by the leader of `term` or, seldom, by another.
+/// Generates the next batch. It is stamped by the leader of `term` or, occasionally, by another node.
 pub fn next_batch(choices: &mut Choices<'_>, history: &mut CommandHistory, now: LogTime, term: u64) -> Batch {
     let elapsed_ms = match choices.byte_below(8) {
         0..=4 => u64::from(choices.byte()),
@@ -135,7 +135,7 @@ fn change_access(choices: &mut Choices<'_>) -> ChangeAccess {
     }
 }
 
-/// Clients call under one name each, once there are callers.
+/// Picks the principal for an operation. Each client keeps the same principal once an access change has been generated.
 fn principal(history: &CommandHistory, operation: &Operation) -> Option<String> {
     let client = match operation {
         Operation::ChangeAccess(_) => return Some(Principal::Secret.to_text()),

@@ -1,4 +1,4 @@
-//! What must hold after every entry, seen from outside: rows, views, outcomes and events.
+//! Invariants checked after every entry, using only the public API: rows, views, outcomes and events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,16 +7,16 @@ use leasehold_state_machine::{
     StateMachine,
 };
 
-/// A state machine that is watched, and beside it what a checkpoint and a restart would make of it.
+/// A state machine with invariant checks, and a copy that simulates a checkpoint and restart after every entry.
 pub struct CheckedMachine {
     pub machine: StateMachine,
     /// Rebuilt from rows after every entry.
     rebuilt: StateMachine,
     bounds: Bounds,
-    /// What a checkpoint holds.
+    /// The rows that a checkpoint would contain.
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     namespaces: BTreeSet<String>,
-    /// Tokens that were given out.
+    /// The most recently issued fencing token.
     last_token: Option<FencingToken>,
     index: u64,
 }
@@ -35,7 +35,7 @@ impl CheckedMachine {
         }
     }
 
-    /// Applies the next entry of the log under `leader`, and looks at everything.
+    /// Applies the next log entry under `leader` and checks all invariants.
     pub fn apply(&mut self, leader: LeaderStamp, batch: &Batch) -> Effects {
         self.index += 1;
         let entry = EntryId { leader, index: self.index };
@@ -73,13 +73,13 @@ impl CheckedMachine {
         }
     }
 
-    /// No lock has two holders that must not hold together; written apart from the rule that grants.
+    /// Checks that no lock has incompatible holders. Implemented independently of the grant logic.
     fn check_holders(&self) {
         for namespace in &self.namespaces {
             for lock in self.machine.locks(namespace, "", None, usize::MAX) {
                 let modes: Vec<Mode> = lock.holders.iter().map(|holder| holder.mode).collect();
                 assert!(are_modes_compatible(&modes), "{}: {modes:?}", lock.name);
-                // In its last millisecond a delay has 0 ms left, and is there.
+                // In its last millisecond, a lock delay has 0 ms left but is still in effect.
                 let delayed =
                     matches!(self.machine.holder_summary(namespace, &lock.name), HolderSummary::Delayed { .. });
                 assert!(!modes.is_empty() || lock.waiter_count > 0 || delayed, "{} is idle", lock.name);
@@ -90,7 +90,8 @@ impl CheckedMachine {
         }
     }
 
-    /// The changes make the rows, the rows have the running hash, and what is rebuilt from them is the same.
+    /// Checks that the accumulated changes reproduce the rows, and that a machine rebuilt from the rows has the same
+    /// state hash.
     fn check_rows(&mut self) {
         for change in self.machine.take_changes().rows {
             match change.value {
@@ -103,12 +104,12 @@ impl CheckedMachine {
         let rebuilt = StateMachine::from_rows(rows).expect("rows of a running machine restore");
         self.rebuilt = rebuilt.with_bounds(self.bounds);
         assert_eq!(self.rebuilt.state_hash(), self.machine.state_hash());
-        // What was renewed may still lie at its former deadline, but not when that has come.
+        // A renewed lease may still be indexed under its old deadline, but only until that deadline passes.
         let (exact, earliest) = (self.rebuilt.earliest_deadline(), self.machine.earliest_deadline());
         let is_due = |deadline: Option<LogTime>| deadline.is_some_and(|deadline| deadline < self.machine.now());
         assert!(earliest <= exact && earliest.is_some() == exact.is_some(), "{earliest:?}, rebuilt {exact:?}");
         assert_eq!(is_due(earliest), is_due(exact));
-        // Restored rows count as written.
+        // Restored rows are not dirty.
         assert_eq!(self.rebuilt.changed_row_count(), 0);
     }
 }

@@ -1,5 +1,4 @@
-//! What the state machine reads: commands and outcomes, rows, records and snapshots, and what `apply` does with all of
-//! that.
+//! Fuzz targets for the state machine: the decoders for commands, outcomes, rows, records and snapshots, and `apply`.
 
 mod apply;
 mod codec;
@@ -21,7 +20,7 @@ pub const TARGETS: &[Target] = &[
     ("snapshots", files::run_snapshots, files::snapshot_seeds),
 ];
 
-/// A line of `leasehold debug log`. (A `serde_json::Value` has no room for the ids of sessions.)
+/// A line of `leasehold debug log`. A `serde_json::Value` cannot be used because it cannot hold 128-bit session ids.
 #[derive(serde::Serialize)]
 struct DumpLine {
     index: usize,
@@ -37,7 +36,7 @@ struct DumpLine {
     hash: &'static str,
 }
 
-/// The log of the seeds, as `leasehold debug log` prints it.
+/// Returns entries of the seed logs in the format of `leasehold debug log`.
 pub fn dump_lines() -> Vec<Vec<u8>> {
     let line = |(index, entry): (usize, apply::AppliedEntry)| {
         let Batch { at, stamped_by, commands } = entry.batch;

@@ -1,5 +1,5 @@
-//! Rows as checkpoints and snapshots hold them: refused, or they make a machine that is the same written and read again
-//! and that can be applied to.
+//! Fuzzes the rows stored in checkpoints and snapshots. Rows must either be rejected or restore a machine that survives
+//! a round trip and can apply entries.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::draw::Choices;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// One row after the other: length of the key (one byte), of the value (two), key, value.
+/// The input is a sequence of rows: key length (one byte), value length (two bytes), key, value.
 pub fn run(data: &[u8]) -> bool {
     let mut choices = Choices::new(data);
     let mut rows = Rows::new();
@@ -23,7 +23,7 @@ pub fn run(data: &[u8]) -> bool {
         rows.insert(key, choices.take(value).to_vec());
     }
     if let Some(header) = rows.get(HEADER_KEY) {
-        // Alone, as nodes look at it to see whether they can read the rest.
+        // Nodes decode the header on its own to check whether they can read the rest.
         let _ = decode_header(header);
     }
     let Some(mut machine) = restore(&mut rows) else { return false };
@@ -35,12 +35,13 @@ pub fn run(data: &[u8]) -> bool {
     true
 }
 
-/// Reads rows. Their hash is put right first: damage that the hash finds is refused anyhow.
+/// Restores a machine from `rows`, fixing up the state hash if necessary. Otherwise, the hash check would reject
+/// mutated rows.
 fn restore(rows: &mut Rows) -> Option<StateMachine> {
     match StateMachine::from_rows(rows.clone()) {
         Ok(machine) => Some(machine),
         Err(RestoreError::HashMismatch { computed, recorded }) => {
-            // The hash stands last in the header row.
+            // The hash is the last field of the header row.
             let header = rows.get_mut(HEADER_KEY)?;
             let (old, new) = (codec::encode(&recorded), codec::encode(&computed));
             if !header.ends_with(&old[1..]) {
@@ -54,7 +55,7 @@ fn restore(rows: &mut Rows) -> Option<StateMachine> {
     }
 }
 
-/// Lets everything in it run out.
+/// Advances log time past the machine's deadlines, then checks that its rows still restore.
 fn expire_all(mut machine: StateMachine) {
     let Some(index) = machine.applied().map_or(0, |entry| entry.index).checked_add(1) else { return };
     let leader = LeaderStamp { term: 1, node: 1 };
@@ -73,7 +74,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     seed_machines().into_iter().map(|mut machine| encode_rows(machine.rows())).collect()
 }
 
-/// States that the seeds of `apply` end in.
+/// Returns the states that result from the seeds of `apply`.
 pub fn seed_machines() -> Vec<StateMachine> {
     let mut seed_machines = Vec::new();
     for log in apply::generated_seeds() {

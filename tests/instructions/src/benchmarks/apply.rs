@@ -1,4 +1,4 @@
-//! What every node does with an entry.
+//! Benchmarks for applying entries, which every node does.
 
 use std::hint::black_box;
 
@@ -10,10 +10,10 @@ use super::log::{
 };
 
 const TTL_MS: u64 = 30_000;
-/// Rounds that are not counted, until the tables have their usual size.
+/// Uncounted rounds that let the state grow to its steady size.
 const WARM_UP_ROUNDS: u64 = 4;
 
-/// Applies an entry and is counted at it.
+/// Applies one entry and counts its instructions.
 fn apply_counted(
     log: &mut AppliedLog,
     elapsed_ms: u64,
@@ -23,7 +23,7 @@ fn apply_counted(
     counted(|| log.machine.apply(entry, black_box(&batch)))
 }
 
-/// 256 callers take a lock each in one entry, and release it in the next one.
+/// 256 clients each acquire a lock in one entry and release it in the next.
 pub(super) fn lock_unlock() -> u64 {
     const CLIENTS: u64 = 256;
     const ROUNDS: u64 = 16;
@@ -43,7 +43,8 @@ pub(super) fn lock_unlock() -> u64 {
     ROUNDS * CLIENTS
 }
 
-/// 64 sessions want one lock: the holder releases it, the first of 63 waiters gets it, the former holder waits again.
+/// 64 sessions contend for one lock. The holder releases it, the first of 63 waiters is granted it, and the former
+/// holder queues again.
 pub(super) fn handover() -> u64 {
     const CLIENTS: u64 = 64;
     const ROUNDS: u64 = 32;
@@ -66,7 +67,7 @@ pub(super) fn handover() -> u64 {
     ROUNDS * CLIENTS
 }
 
-/// 4,096 sessions are kept alive, 64 in one command, 16 commands in one entry.
+/// Renews 4,096 sessions, with 64 sessions per command and 16 commands per entry.
 pub(super) fn renew() -> u64 {
     const SESSIONS: u64 = 4_096;
     const LEASES_PER_COMMAND: u64 = 64;
@@ -91,13 +92,13 @@ pub(super) fn renew() -> u64 {
     ROUNDS * SESSIONS
 }
 
-/// 4,096 leases are due at once; an entry ends at most 512 of them.
+/// 4,096 leases become due at the same time. Each entry expires at most 512 of them.
 pub(super) fn expire() -> u64 {
     const LEASES: u64 = 4_096;
     let mut log = AppliedLog::new();
     let locked = log.apply((0..LEASES).map(|client_id| lock(client_id, 1, TTL_MS)).collect());
     assert_eq!(granted_tokens(&locked.outcomes).len() as u64, LEASES);
-    // What was locked is not to be encoded where the expiries are counted.
+    // Encode the rows changed by the acquires now, so that this is not counted as part of the expiries.
     black_box(log.machine.state_hash());
     let mut lost = 0;
     let mut elapsed_ms = TTL_MS + 1;
@@ -112,8 +113,8 @@ pub(super) fn expire() -> u64 {
     LEASES
 }
 
-/// Entries of 16 commands, in turn locks and unlocks of 256 callers; after each 64th one `then` is called. The commands
-/// since the warm-up.
+/// Applies entries of 16 commands, alternating between acquires and releases by 256 clients, and calls `on_interval`
+/// after every 64 entries. Returns the number of commands applied after the warm-up.
 fn apply_small_entries(mut on_interval: impl FnMut(&mut AppliedLog, bool)) -> u64 {
     const CLIENTS: u64 = 256;
     const COMMANDS_PER_ENTRY: u64 = 16;
@@ -140,7 +141,7 @@ fn apply_small_entries(mut on_interval: impl FnMut(&mut AppliedLog, bool)) -> u6
     unreachable!("the rounds have no end")
 }
 
-/// The hash that nodes compare at each 64th log position.
+/// Computes the state hash, which nodes compare every 64 entries.
 pub(super) fn state_hash() -> u64 {
     apply_small_entries(|log, is_counted| {
         let hash = if is_counted { counted(|| log.machine.state_hash()) } else { log.machine.state_hash() };
@@ -148,7 +149,7 @@ pub(super) fn state_hash() -> u64 {
     })
 }
 
-/// The rows for a checkpoint, after 64 entries.
+/// Collects the changed rows for a checkpoint, every 64 entries.
 pub(super) fn take_changes() -> u64 {
     apply_small_entries(|log, is_counted| {
         let changes = if is_counted { counted(|| log.machine.take_changes()) } else { log.machine.take_changes() };

@@ -1,4 +1,4 @@
-//! From commands to the bytes of an entry, and back.
+//! Benchmarks for encoding commands into an entry and decoding them.
 
 use std::hint::black_box;
 
@@ -13,7 +13,7 @@ const COMMANDS_PER_ENTRY: u64 = 256;
 const LOG_TIME: LogTime = LogTime(123_456);
 const TTL_MS: u64 = 30_000;
 
-/// Half of them take a lock, half of them release one.
+/// Returns equal numbers of acquires and releases.
 fn commands() -> Vec<Command> {
     let make_command = |client_id| match client_id % 2 {
         0 => command(LOG_TIME, lock(client_id, 1_000 + client_id, TTL_MS)),
@@ -26,7 +26,7 @@ fn encoded_commands() -> Vec<Bytes> {
     commands().into_iter().map(|command| encode_operation(command.operation)).collect()
 }
 
-/// As the node does that takes the call.
+/// Encodes commands, as the node that receives a request does.
 pub(super) fn encode_command() -> u64 {
     let commands = commands();
     for _ in 0..ENTRIES {
@@ -35,7 +35,7 @@ pub(super) fn encode_command() -> u64 {
     ENTRIES * COMMANDS_PER_ENTRY
 }
 
-/// As the leader does.
+/// Encodes a batch, as the leader does.
 pub(super) fn encode_batch() -> u64 {
     let commands = encoded_commands();
     for _ in 0..ENTRIES {
@@ -44,7 +44,7 @@ pub(super) fn encode_batch() -> u64 {
     ENTRIES * COMMANDS_PER_ENTRY
 }
 
-/// As every node does before it applies an entry.
+/// Decodes a batch, as every node does before applying an entry.
 pub(super) fn decode_batch() -> u64 {
     let bytes = codec::encode_batch(LOG_TIME, LEADER, &encoded_commands());
     for _ in 0..ENTRIES {

@@ -1,4 +1,4 @@
-//! The way of a command from another node to the leader, and of its outcome back.
+//! Benchmarks for forwarding commands to the leader and returning their outcomes.
 
 use bytes::Bytes;
 use leasehold_consensus::counted::{FollowerHarness, LeaderHarness};
@@ -10,7 +10,7 @@ use super::proposer::{COMMANDS, commands};
 
 const MESSAGES: u64 = 32;
 
-/// What the commands come to: half of them grants, half of them releases.
+/// Returns the outcomes of the commands: half grants, half releases.
 fn outcomes() -> Vec<Outcome> {
     let mut log = AppliedLog::new();
     let locked = log.apply((0..COMMANDS / 2).map(|client_id| lock(client_id, 1, 30_000)).collect()).outcomes;
@@ -19,7 +19,7 @@ fn outcomes() -> Vec<Outcome> {
     locked.into_iter().zip(unlocked).flat_map(|(locked, unlocked)| [locked, unlocked]).collect()
 }
 
-/// Both ends, message after message. `at` says which of the four steps is counted.
+/// Passes messages between a follower and the leader. `counted_step` selects which of the four steps is counted.
 fn round_trip(counted_step: usize) -> u64 {
     let (mut follower, mut leader) = (FollowerHarness::new(), LeaderHarness::new());
     let (commands, outcomes): (Vec<Bytes>, _) = (commands(), outcomes());
@@ -39,22 +39,22 @@ fn step<T>(is_counted: bool, work: impl FnOnce() -> T) -> T {
     if is_counted { counted(work) } else { work() }
 }
 
-/// Packed into a message and encoded.
+/// The follower packs commands into a message and encodes it.
 pub(super) fn send() -> u64 {
     round_trip(0)
 }
 
-/// Decoded, looked at and queued for the proposer.
+/// The leader decodes and checks the commands, and queues them for the proposer.
 pub(super) fn receive() -> u64 {
     round_trip(1)
 }
 
-/// Outcomes packed into a message and encoded.
+/// The leader packs outcomes into a message and encodes it.
 pub(super) fn respond() -> u64 {
     round_trip(2)
 }
 
-/// Decoded and handed to the calls that wait.
+/// The follower decodes the outcomes and delivers them to the waiting calls.
 pub(super) fn complete() -> u64 {
     round_trip(3)
 }

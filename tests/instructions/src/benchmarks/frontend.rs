@@ -1,4 +1,4 @@
-//! What the node that takes a call does with its message and its answer.
+//! Benchmarks for request decoding and response encoding on the node that receives a call.
 
 use std::hint::black_box;
 
@@ -15,7 +15,7 @@ const ROUNDS: u64 = 32;
 const CLIENTS: u64 = 128;
 const TTL_MS: u64 = 30_000;
 
-/// The message that asks for what [`lock`] asks for.
+/// Returns the encoded request that is equivalent to [`lock`].
 fn encoded_request(client_id: u64) -> Bytes {
     let Operation::Acquire(acquire) = lock(client_id, 1, TTL_MS) else { panic!("an acquire was expected") };
     let locks = acquire.locks.into_iter().map(|lock| v1::LockRequest { name: lock.name, ..Default::default() });
@@ -32,7 +32,7 @@ fn encoded_request(client_id: u64) -> Bytes {
     Bytes::from(message.encode_to_vec())
 }
 
-/// Decoded and checked.
+/// Decodes and validates acquire requests.
 pub(super) fn acquire() -> u64 {
     let (requests, limits): (Vec<Bytes>, _) = ((0..CLIENTS).map(encoded_request).collect(), Limits::default());
     let operation = bench_support::decode_acquire(requests[0].clone(), &limits);
@@ -54,17 +54,17 @@ fn encode_responses(outcomes: &[Outcome]) -> u64 {
     ROUNDS * CLIENTS
 }
 
-/// Translated and encoded.
+/// Converts grants into responses and encodes them.
 pub(super) fn granted_response() -> u64 {
     encode_responses(
         &AppliedLog::new().apply((0..CLIENTS).map(|client_id| lock(client_id, 1, TTL_MS)).collect()).outcomes,
     )
 }
 
-/// The same of a refusal, which names the holder.
+/// Converts denials, which name the holder, into responses and encodes them.
 pub(super) fn held_response() -> u64 {
     let mut log = AppliedLog::new();
     log.apply((0..CLIENTS).map(|client_id| lock(client_id, 1, TTL_MS)).collect());
-    // Another round is another request.
+    // A different round gives a different request id.
     encode_responses(&log.apply((0..CLIENTS).map(|client_id| lock(client_id, 2, TTL_MS)).collect()).outcomes)
 }

@@ -1,6 +1,7 @@
-//! The entries that hold up everybody longest: as full as the leader makes them, of commands that any client may send.
+//! Benchmarks for the entries that take longest to apply. Each is filled to the leader's limits with commands that any
+//! client can send.
 //!
-//! An operation is an entry, and every node applies nothing else meanwhile. 100 million instructions are about 30 ms.
+//! One operation is one entry, during which a node applies nothing else. 100 million instructions take about 30 ms.
 
 use bytes::Bytes;
 use leasehold_state_machine::{
@@ -11,18 +12,16 @@ use leasehold_state_machine::{
 use super::counted;
 use super::log::{AppliedLog, encode_operation, open_session, session_id};
 
-/// As in the leader's proposer: bytes and commands of an entry, at most, and grants that the leases end which it
-/// closes.
+/// The proposer's limits for one entry: bytes, commands, and grants ended by closing leases.
 const ENTRY_BYTES_MAX: usize = 128 << 10;
 const ENTRY_COMMANDS_MAX: usize = 4_096;
 const ENDED_GRANTS_MAX: usize = 1_000;
 
-/// Locks of one acquire, at most.
 const LOCKS_PER_ACQUIRE_MAX: u64 = 64;
 const TTL_MS: u64 = 300_000;
 const WAIT_MS: u64 = 30_000;
 
-/// As many as fit into one entry.
+/// Returns as many operations as fit into one entry.
 fn fill_entry(operations: impl Iterator<Item = Operation>) -> Vec<Operation> {
     let mut bytes = 0;
     let fits = |operation: &Operation| {
@@ -32,7 +31,7 @@ fn fill_entry(operations: impl Iterator<Item = Operation>) -> Vec<Operation> {
     operations.take(ENTRY_COMMANDS_MAX).take_while(fits).collect()
 }
 
-/// Applies them as one entry, 1 ms after the last one, and is counted at it.
+/// Applies the operations as one entry, 1 ms after the previous one, and counts its instructions.
 fn apply_counted(log: &mut AppliedLog, operations: Vec<Operation>) -> leasehold_state_machine::Effects {
     let (entry, batch) = log.next_entry(1, operations);
     counted(|| log.machine.apply(entry, &batch))
@@ -59,7 +58,7 @@ fn own_lease() -> LeaseRequest {
     LeaseRequest::Own { ttl_ms: TTL_MS }
 }
 
-/// So many locks from a number on, by the shortest names.
+/// Returns requests for `count` locks numbered from `first`, with the shortest possible names.
 fn lock_requests(first: u64, count: u64, mode: Mode) -> Vec<LockRequest> {
     (first..first + count).map(|number| LockRequest { name: format!("{number:x}"), mode }).collect()
 }
@@ -84,14 +83,14 @@ fn largest_acquires() -> Vec<Operation> {
     fill_entry((1..).map(make))
 }
 
-/// Each command takes 64 locks.
+/// Each command acquires 64 locks.
 pub(super) fn acquire_many() -> u64 {
     let outcomes = apply_counted(&mut AppliedLog::new(), largest_acquires()).outcomes;
     assert!(granted_tokens(&outcomes).len() > 5_000);
     1
 }
 
-/// Each command gives back 1,024 locks, for which nobody waits.
+/// Each command releases 1,024 locks that have no waiters.
 pub(super) fn release_many() -> u64 {
     let mut log = AppliedLog::new();
     let mut held = Vec::new();
@@ -119,7 +118,7 @@ pub(super) fn release_many() -> u64 {
     1
 }
 
-/// Each command renews 10,000 leases.
+/// Each command renews 1,000 leases.
 pub(super) fn renew_many() -> u64 {
     let mut log = AppliedLog::new();
     let make = |client_id: u64| {
@@ -143,7 +142,7 @@ pub(super) fn renew_many() -> u64 {
     1
 }
 
-/// Sessions are closed that have 1,000 locks together.
+/// Closes a session that holds 1,000 locks.
 pub(super) fn close_session() -> u64 {
     let mut log = AppliedLog::new();
     log.apply(vec![open_session(1)]);
@@ -158,7 +157,7 @@ pub(super) fn close_session() -> u64 {
     1
 }
 
-/// Each command queues for 64 locks that are held.
+/// Applies an entry in which each command queues for 64 held locks. Returns the number of waiters.
 fn enqueue_waiters(log: &mut AppliedLog, apply_entry: impl Fn(&mut AppliedLog, Vec<Operation>)) -> u64 {
     let held = acquire(1, lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive), own_lease(), Wait::Try);
     log.apply(vec![Operation::Acquire(held)]);
@@ -184,7 +183,7 @@ pub(super) fn enqueue_many() -> u64 {
     1
 }
 
-/// Each command gives up a wait for 64 locks.
+/// Each command cancels a wait for 64 locks.
 pub(super) fn cancel_many() -> u64 {
     let mut log = AppliedLog::new();
     let waiters = enqueue_waiters(&mut log, |log, operations| drop(log.apply(operations)));
@@ -196,7 +195,7 @@ pub(super) fn cancel_many() -> u64 {
     1
 }
 
-/// One release lets in very many who share.
+/// One release grants the lock to a large number of shared waiters.
 pub(super) fn grant_shared_waiters() -> u64 {
     const WAITERS: u64 = 20_000;
     let mut log = AppliedLog::new();
@@ -214,7 +213,7 @@ pub(super) fn grant_shared_waiters() -> u64 {
     1
 }
 
-/// Tries of a lock that many share, with as much to say of each as may be.
+/// Try-locks on a lock with many shared holders, each with an owner and metadata of maximum size.
 pub(super) fn deny_many() -> u64 {
     let mut log = AppliedLog::new();
     let shared_acquire = |client_id| {
@@ -232,7 +231,8 @@ pub(super) fn deny_many() -> u64 {
     1
 }
 
-/// Sessions whose actors hold a lock each queue for one more, which all of them want: each looks for a cycle of waits.
+/// Sessions whose actors each hold a lock all queue for the same additional lock. Each acquire triggers deadlock
+/// detection.
 pub(super) fn detect_deadlocks() -> u64 {
     const CLIENTS: u64 = 3_000;
     let mut log = AppliedLog::new();
@@ -253,7 +253,7 @@ pub(super) fn detect_deadlocks() -> u64 {
     1
 }
 
-/// While more has run out than an entry ends, commands ask for locks that very many share.
+/// Commands request locks with many shared holders while more leases are due than one entry can expire.
 pub(super) fn scan_shared_holders() -> u64 {
     const LOCKS: u64 = 8;
     const SHARED_HOLDERS: u64 = 1_100;

@@ -1,4 +1,4 @@
-//! The fixed inputs: commands of callers that are numbered, and a log that they are applied from.
+//! Fixed benchmark inputs: commands from numbered clients, and a log to apply them from.
 
 use bytes::Bytes;
 use leasehold_state_machine::{
@@ -7,14 +7,13 @@ use leasehold_state_machine::{
     RequestId, StateMachine, Wait, codec,
 };
 
-/// Who leads.
+/// The leader that stamps every entry.
 pub(crate) const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
-/// Log time of the first entry, in ms.
+/// Log time of the first entry.
 const START_TIME_MS: u64 = 1_000;
-/// A call may take so long, in ms.
 const CALL_TIMEOUT_MS: u64 = 6_000;
 
-/// A log that is applied as it grows.
+/// A log whose entries are applied as they are appended.
 pub(crate) struct AppliedLog {
     pub(crate) machine: StateMachine,
     index: u64,
@@ -22,7 +21,7 @@ pub(crate) struct AppliedLog {
 }
 
 impl AppliedLog {
-    /// A founded cluster.
+    /// Creates the log of a bootstrapped cluster.
     pub(crate) fn new() -> Self {
         let mut log = Self { machine: StateMachine::new(), index: 0, now: LogTime(START_TIME_MS) };
         let limits = Limits::default();
@@ -31,7 +30,7 @@ impl AppliedLog {
         log
     }
 
-    /// The next entry, `ms` of log time after the last one.
+    /// Builds the next entry, `elapsed_ms` of log time after the previous one.
     pub(crate) fn next_entry(&mut self, elapsed_ms: u64, operations: Vec<Operation>) -> (EntryId, Batch) {
         self.index += 1;
         self.now = self.now.plus_ms(elapsed_ms);
@@ -39,19 +38,19 @@ impl AppliedLog {
         (EntryId { leader: LEADER, index: self.index }, Batch { at: self.now, stamped_by: LEADER, commands })
     }
 
-    /// Applies the operations as one entry, 1 ms after the last one.
+    /// Applies the operations as one entry, 1 ms after the previous one.
     pub(crate) fn apply(&mut self, operations: Vec<Operation>) -> Effects {
         let (entry, batch) = self.next_entry(1, operations);
         self.machine.apply(entry, &batch)
     }
 }
 
-/// A command whose call begins at `now`.
+/// Builds a command for a call that starts at `now`.
 pub(crate) fn command(now: LogTime, operation: Operation) -> Command {
     Command { principal: None, not_after: Some(now.plus_ms(CALL_TIMEOUT_MS)), operation }
 }
 
-/// The command as it is sent and logged.
+/// Encodes an operation as a command, in its wire and log format.
 pub(crate) fn encode_operation(operation: Operation) -> Bytes {
     codec::encode_command(&command(LogTime(START_TIME_MS), operation))
 }
@@ -77,23 +76,22 @@ fn acquire(client_id: u64, round: u64, name: String, lease: LeaseRequest, wait: 
     })
 }
 
-/// A try of a caller's own lock, under a lease of its own.
+/// Builds a try-lock on the client's own lock, with a dedicated lease.
 pub(crate) fn lock(client_id: u64, round: u64, ttl_ms: u64) -> Operation {
     acquire(client_id, round, lock_name(client_id), LeaseRequest::Own { ttl_ms }, Wait::Try)
 }
 
-/// Queues for the lock that all sessions want.
+/// Builds an acquire that queues for the contended lock.
 pub(crate) fn acquire_contended_lock(client_id: u64, round: u64) -> Operation {
     let lease = LeaseRequest::Session { session: session_id(client_id) };
     acquire(client_id, round, "bench/wanted".to_owned(), lease, Wait::For { wait_ms: 30_000 })
 }
 
-/// Releases what [`lock`] took.
+/// Builds a release of the lock acquired by [`lock`].
 pub(crate) fn unlock(client_id: u64, token: FencingToken) -> Operation {
     release(lock_name(client_id), token)
 }
 
-/// Releases the lock that all sessions want.
 pub(crate) fn release_contended_lock(token: FencingToken) -> Operation {
     release("bench/wanted".to_owned(), token)
 }
@@ -103,12 +101,11 @@ fn release(name: String, token: FencingToken) -> Operation {
     Operation::Release(Release { namespace: "default".to_owned(), locks, all_or_nothing: false })
 }
 
-/// The session of a caller.
 pub(crate) fn session_id(client_id: u64) -> LeaseId {
     LeaseId((1 << 64) + 77_000_000_007 * u128::from(client_id + 1))
 }
 
-/// Opens it, for five minutes.
+/// Builds an operation that opens the client's session with a five-minute TTL.
 pub(crate) fn open_session(client_id: u64) -> Operation {
     let (namespace, owner) = ("default".to_owned(), format!("bench-{client_id}"));
     Operation::OpenSession(OpenSession {
@@ -120,7 +117,7 @@ pub(crate) fn open_session(client_id: u64) -> Operation {
     })
 }
 
-/// The tokens of acquires that were all granted.
+/// Returns the fencing token of each outcome. Panics if an outcome is not a grant.
 pub(crate) fn granted_tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
     let token = |outcome: &Outcome| match outcome {
         Outcome::Granted(granted) => granted.grants[0].token,

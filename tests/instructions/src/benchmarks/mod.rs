@@ -1,16 +1,17 @@
-//! What is counted. Each benchmark makes its input from constants, without a clock or randomness. It runs in a process
-//! of its own, so that none of them changes what another finds in the allocator.
+//! The benchmarks. Each builds its input from constants, without clocks or randomness. Each runs in its own process, so
+//! that no benchmark affects the allocator state of another.
 //!
-//! | part | what |
+//! | Group | Measures |
 //! | --- | --- |
-//! | `encode`, `decode` | commands to the bytes of an entry and back, 256 in a batch |
-//! | `apply` | what every node does with an entry; some encoding of changed rows falls into it |
-//! | `propose` | from the proposer's queue into an entry |
-//! | `forward` | the way of commands from a follower to the leader, and of their outcomes back |
-//! | `frontend` | from an `AcquireRequest` to the command, and from its outcome to an `AcquireResponse` |
-//! | `largest` | the entries that take longest to apply, as full as the leader makes them |
+//! | `encode`, `decode` | encoding commands into an entry and decoding them, 256 per batch |
+//! | `apply` | applying an entry, including some encoding of changed rows |
+//! | `propose` | building an entry from the proposer's queue |
+//! | `forward` | forwarding commands from a follower to the leader, and returning their outcomes |
+//! | `frontend` | converting an `AcquireRequest` to a command, and its outcome to an `AcquireResponse` |
+//! | `largest` | the entries that take longest to apply, filled to the leader's limits |
 //!
-//! openraft, the log store, tonic, HTTP/2, waiting calls, watches and sled are not counted: they wait, or are not ours.
+//! openraft, the log store, tonic, HTTP/2, waiting calls, watches and sled are not counted, because they either block
+//! or are third-party code.
 
 mod apply;
 mod codec;
@@ -22,17 +23,15 @@ mod proposer;
 
 use std::hint::black_box;
 
-/// One benchmark.
 pub(crate) struct Benchmark {
-    /// Part, then what is done there.
+    /// The name, in the form `group/case`.
     pub(crate) name: &'static str,
-    /// What an operation is.
+    /// The unit that the count is reported per.
     pub(crate) unit: &'static str,
-    /// Does it, and tells how many operations were inside [`counted`].
+    /// Runs the benchmark and returns the number of operations performed inside [`counted`].
     pub(crate) run: fn() -> u64,
 }
 
-/// All of them.
 pub(crate) const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "encode/command", unit: "command", run: codec::encode_command },
     Benchmark { name: "encode/batch", unit: "command", run: codec::encode_batch },
@@ -63,18 +62,18 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "largest/look-at-holders", unit: "entry", run: largest_entries::scan_shared_holders },
 ];
 
-/// Does the work; what happens in here is counted.
+/// Runs `work` and counts its instructions.
 fn counted<T>(work: impl FnOnce() -> T) -> T {
     let (mut work, mut result) = (Some(work), None);
     counted_region(&mut || result = work.take().map(|work| work()));
     result.expect("the work was done once")
 }
 
-/// callgrind knows this function by its name, and counts from its call to its return. It is not generic, so there is
-/// one of it.
+/// callgrind matches this function by name and counts from its call to its return. It is not generic, so the binary has
+/// only one copy.
 #[inline(never)]
 fn counted_region(work: &mut dyn FnMut()) -> bool {
     work();
-    // Something to do after the call, or the call would be a jump.
+    // Prevents tail-call optimization, which would turn the call into a jump.
     black_box(true)
 }

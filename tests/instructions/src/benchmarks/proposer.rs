@@ -1,4 +1,4 @@
-//! What the leader does to make an entry out of commands.
+//! Benchmark for building an entry from commands on the leader.
 
 use bytes::Bytes;
 use leasehold_consensus::counted::LeaderHarness;
@@ -10,7 +10,7 @@ use super::log::{LEADER, encode_operation, lock, unlock};
 const ENTRIES: u64 = 32;
 pub(super) const COMMANDS: u64 = 128;
 
-/// Half of them take a lock, half of them release one.
+/// Returns equal numbers of acquires and releases.
 pub(super) fn commands() -> Vec<Bytes> {
     let make_command = |client_id| match client_id % 2 {
         0 => encode_operation(lock(client_id, 1_000 + client_id, 30_000)),
@@ -19,7 +19,7 @@ pub(super) fn commands() -> Vec<Bytes> {
     (0..COMMANDS).map(make_command).collect()
 }
 
-/// Queued by calls on this node, taken from the queue, and put into one entry.
+/// Queues commands from local calls, dequeues them, and builds one entry.
 pub(super) fn build_entry() -> u64 {
     let (mut leader, commands) = (LeaderHarness::new(), commands());
     for nth in 0..ENTRIES {

@@ -1,8 +1,8 @@
-//! Brings real faults on real processes, and checks what they leave behind.
+//! Injects faults into real processes and checks the resulting histories and logs.
 //!
-//! `cargo run --release -p leasehold-testkit --bin chaos -- --seed S --minutes M`: one run. `-- --short --runs 20`:
-//! many short ones. `-- --target etcd --seed S --minutes M` beside `-- --workload compete --seed S --minutes M`: a
-//! comparison. See `leasehold_testkit::chaos`.
+//! `cargo run --release -p leasehold-testkit --bin chaos -- --seed S --minutes M` performs one run, and `-- --short
+//! --runs 20` performs many short ones. To compare with etcd, run both `-- --target etcd --seed S --minutes M` and `--
+//! --workload compete --seed S --minutes M`. See `leasehold_testkit::chaos`.
 
 #![expect(clippy::print_stdout, reason = "a program that says where its report is")]
 
@@ -29,88 +29,88 @@ use leasehold_testkit::disk;
 
 const SHORT_RUN_DURATION: Duration = Duration::from_secs(12);
 
-/// Brings faults on a cluster of real processes, and checks everything that it leaves behind.
+/// Injects faults into a cluster of real processes and checks the resulting histories and logs.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct ChaosArgs {
     #[command(subcommand)]
     mode: Option<ChaosCommand>,
-    /// What everything follows from (default: a random one)
+    /// Seed for all random choices (default: random)
     #[arg(long)]
     seed: Option<u64>,
-    /// How long faults are brought
+    /// How long to inject faults
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
-    /// A short run, of 12 s, instead
+    /// Perform a short run (12 s) instead
     #[arg(long)]
     short: bool,
-    /// So many short runs, with seeds that follow one another
+    /// Number of short runs, with consecutive seeds
     #[arg(long, requires = "short")]
     runs: Option<u64>,
-    /// Runs side by side
+    /// Number of concurrent runs
     #[arg(long, default_value_t = 2)]
     at_once: usize,
-    /// Where everything is written (default: target/chaos/seed-S)
+    /// Output directory (default: target/chaos/seed-S)
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Keeps the cells that were hit, over any number of runs, in this file; runs aim at those that were not
+    /// Accumulate coverage across runs in this file; runs prefer uncovered cells
     #[arg(long, value_name = "FILE")]
     coverage: Option<PathBuf>,
-    /// Aims at cells that are not in this file, and leaves it alone
+    /// Prefer cells that this coverage file lacks, without updating the file
     #[arg(long, value_name = "FILE", hide = true)]
     aim_beside: Option<PathBuf>,
-    /// Fails if a cell was never hit; makes up to twice as many short runs until all were
+    /// Fail if any cell is uncovered; performs up to twice as many short runs to cover them all
     #[arg(long)]
     require_coverage: bool,
-    /// Carries out this plan, instead of one drawn from the seed
+    /// Execute this plan instead of generating one from the seed
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// Only these faults
+    /// Inject only these faults
     #[arg(long, value_delimiter = ',')]
     only: Vec<ChaosFault>,
-    /// Clocks far beyond the drift bound: succeeds only if C4 breaks, which shows that the check can fail
+    /// Run clocks far beyond the drift bound; succeeds only if C4 is violated, which shows that the check can fail
     #[arg(long)]
     beyond_drift: bool,
-    /// Succeeds only if something breaks: with a binary or an environment that is known to be wrong
+    /// Succeed only if a violation is found; use with a binary or environment that is known to be faulty
     #[arg(long)]
     expect_violation: bool,
-    /// More words of the nodes' environment
+    /// Extra environment variables for the nodes
     #[arg(long, value_name = "NAME=VALUE")]
     node_env: Vec<String>,
-    /// The binary under test (default: built)
+    /// Binary under test (default: build it)
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Client processes
+    /// Number of client processes
     #[arg(long, default_value_t = 3)]
     clients: u32,
-    /// Workers of each client process
+    /// Number of workers per client process
     #[arg(long, default_value_t = 6)]
     workers: u32,
-    /// Locks that all compete for
+    /// Number of contended locks
     #[arg(long, default_value_t = 8)]
     locks: u32,
-    /// What is under test; etcd (Debian: etcd-server) for comparison
+    /// System under test; use etcd (Debian: etcd-server) for comparison
     #[arg(long, value_enum, default_value = "leasehold")]
     target: TargetName,
-    /// What clients do (etcd: compete). Those that compete are under the faults that can be brought on every target
+    /// Client workload (always compete for etcd). The compete workload uses only faults that every target supports
     #[arg(long, value_enum)]
     workload: Option<WorkloadKind>,
-    /// Everything is kept after a clean run too
+    /// Keep all output even after a clean run
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum ChaosCommand {
-    /// Says what the checker makes of the evidence that an earlier run kept
+    /// Rerun the checker on the histories and logs of an earlier run
     Judge {
-        /// The folder of that run
+        /// Output directory of the earlier run
         folder: PathBuf,
     },
-    /// A client process of a run
+    /// Run as a client process of a chaos run
     #[command(hide = true)]
     LeaseholdClient(ClientArgs),
-    /// A client process that competes with others, with any target
+    /// Run as a client process with the compete workload, against any target
     #[command(hide = true)]
     CompeteClient {
         target: TargetName,
@@ -152,7 +152,8 @@ fn build_runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?)
 }
 
-/// The binary under test, built before anything else: in a namespace there is nobody to ask.
+/// Returns the binary under test, building it if necessary. Call this before entering a namespace, where cargo has no
+/// network access.
 fn resolve_binary(args: &ChaosArgs) -> Result<PathBuf> {
     match &args.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string()),
@@ -173,7 +174,7 @@ fn run_single(args: &ChaosArgs) -> Result<bool> {
     }
     if std::env::var_os("LEASEHOLD_BIN").is_none() || args.binary.is_some() {
         let binary = resolve_binary(args)?;
-        // Handed on to ourselves in the hub.
+        // The path is passed to the re-executed process in the hub.
         return run_in_hub(args, seed, &binary);
     }
     run_in_hub(args, seed, leasehold_binary()?)
@@ -213,7 +214,7 @@ fn run_in_hub(args: &ChaosArgs, seed: u64, binary: &Path) -> Result<bool> {
     Ok(outcome.matches_expectation && covered)
 }
 
-/// The faults that can be brought on this machine and this target.
+/// Returns a predicate for the faults that both this machine and the target support.
 fn supported_fault_filter(
     mut capabilities: Capabilities,
     target_capabilities: &[Capability],
@@ -265,7 +266,7 @@ fn select_workload(args: &ChaosArgs) -> Result<WorkloadKind> {
     }
 }
 
-/// What repeats a run.
+/// Returns the command line that reproduces the run.
 fn repro_command(args: &ChaosArgs, seed: u64) -> String {
     let mut command_line = format!("cargo run --release -p leasehold-testkit --bin chaos -- --seed {seed}");
     let duration_flag = if args.short { " --short".to_owned() } else { format!(" --minutes {}", args.minutes) };
@@ -297,7 +298,7 @@ fn repro_command(args: &ChaosArgs, seed: u64) -> String {
 fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
     ensure!(args.target == TargetName::Leasehold && args.workload.is_none(), "--runs: one run at a time is compared");
     let binary = resolve_binary(args)?;
-    // Room for those that follow.
+    // Halve the seed so that the following seeds cannot overflow.
     let seed = args.seed.unwrap_or_else(|| random_seed() >> 1);
     let mut arguments = vec!["--short".to_owned(), "--binary".into(), binary.display().to_string()];
     for (name, value) in [("--clients", args.clients), ("--workers", args.workers), ("--locks", args.locks)] {

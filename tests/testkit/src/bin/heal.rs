@@ -1,7 +1,7 @@
-//! Measures how long a three-node cluster of real processes takes to heal when a node has lost its disk, beside etcd in
-//! the same run.
+//! Measures how long a three-node cluster of real processes takes to recover after a node loses its disk, and compares
+//! it with etcd in the same run.
 //!
-//! `cargo run --release -p leasehold-testkit --bin heal -- --help`: text to stderr, JSON to stdout.
+//! See `cargo run --release -p leasehold-testkit --bin heal -- --help`. Writes text to stderr and JSON to stdout.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it measured")]
 
@@ -18,17 +18,17 @@ use leasehold_testkit::failover::TargetCluster;
 use leasehold_testkit::heal;
 use serde_json::{Map, Value};
 
-/// Measures how long a lost disk takes to heal; text to stderr, JSON to stdout.
+/// Measures the time to recover from a lost disk. Writes text to stderr and JSON to stdout.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "heal")]
 struct HealArgs {
-    /// Locks that are held meanwhile.
+    /// Number of locks held throughout the measurement.
     #[arg(long, value_name = "N", default_value_t = 300_000)]
     locks: usize,
-    /// Clients that take, renew and release other locks.
+    /// Number of clients that acquire, renew and release other locks.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     clients: usize,
-    /// Only one of them.
+    /// Measure only this system.
     #[arg(long)]
     only: Option<HealTarget>,
 }

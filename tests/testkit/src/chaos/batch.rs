@@ -1,4 +1,4 @@
-//! Several short runs as one command, some side by side, each a process of its own.
+//! Executes a batch of short runs concurrently, each in its own process.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,40 +13,35 @@ use super::fault::ChaosFault;
 use super::print_progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A run that takes longer hangs. It is told to end, so that it removes what it made.
+/// A run that takes longer is considered hung. It receives SIGTERM so that it can clean up.
 const RUN_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// What the runs are to be.
 #[derive(Debug, Clone)]
 pub struct BatchOptions {
-    /// Seed of the first one; the others follow.
+    /// Seed of the first run. Later runs use consecutive seeds.
     pub seed: u64,
-    /// How many.
     pub runs: u64,
-    /// So many more at most, until all cells were hit that can be.
+    /// Maximum number of additional runs to perform while supported cells remain uncovered.
     pub extra_runs_max: u64,
-    /// How many at a time.
     pub concurrency: usize,
-    /// Where they write, each in a folder of its own.
+    /// Output directory, with one subdirectory per run.
     pub dir: PathBuf,
-    /// Where the cells are kept that were hit.
+    /// File in which coverage is accumulated.
     pub coverage_file: Option<PathBuf>,
-    /// More arguments of each run.
+    /// Extra command-line arguments for each run.
     pub arguments: Vec<String>,
 }
 
-/// What came of them.
 #[derive(Debug, Clone, Default)]
 pub struct BatchOutcome {
-    /// Runs that ended as they should.
+    /// Number of runs that ended as expected.
     pub passed: u64,
-    /// Seeds of those that did not.
     pub failed_seeds: Vec<u64>,
-    /// Operations, faults and milliseconds under faults of all of them.
+    /// Total number of operations in all runs.
     pub operations: u64,
-    /// Faults.
+    /// Total number of faults in all runs.
     pub faults: u64,
-    /// Cells hit so far, by others too.
+    /// Accumulated coverage, including that of earlier batches.
     pub coverage: Coverage,
 }
 
@@ -57,7 +52,7 @@ struct ChildRun {
     dir: PathBuf,
 }
 
-/// Makes them all. `interrupted` says that nothing new is to be started and what runs is to be ended.
+/// Executes the batch. Once `interrupted` returns true, no more runs start and the active ones are terminated.
 pub fn run_batch(
     options: &BatchOptions,
     is_supported: impl Fn(ChaosFault) -> bool,
@@ -91,7 +86,7 @@ pub fn run_batch(
             };
             let finished = running.remove(index);
             record_run(&mut outcome, &finished, status)?;
-            // Those that start from now on aim at what is still missing.
+            // Save now so that later runs target the cells that are still uncovered.
             outcome.coverage.save(&file)?;
             let last = next == runs && runs < options.runs + options.extra_runs_max;
             runs += u64::from(last && !outcome.coverage.missing(&is_supported).is_empty());
@@ -116,7 +111,7 @@ fn spawn_run(options: &BatchOptions, seed: u64, coverage_file: &Path, monitor: &
 
 fn terminate(running: &ChildRun) {
     if let Some(pid) = i32::try_from(running.child.id()).ok().and_then(rustix::process::Pid::from_raw) {
-        // It may have ended by now.
+        // The process may already have exited.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
     }
 }
@@ -140,7 +135,7 @@ fn record_run(outcome: &mut BatchOutcome, finished: &ChildRun, status: ExitStatu
     Ok(())
 }
 
-/// Says which cells were never hit, of the faults that can be brought here. True when there are none.
+/// Prints the uncovered cells of all supported faults. Returns `true` if there are none.
 pub fn check_coverage(coverage: &Coverage, is_supported: impl Fn(ChaosFault) -> bool) -> bool {
     let missing = coverage.missing(is_supported);
     for cell in &missing {

@@ -1,4 +1,4 @@
-//! What this machine lets us do, tried out rather than guessed.
+//! Probes which fault injection capabilities this machine has.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,19 +9,19 @@ use anyhow::{Result, bail};
 use super::fault::{Capability, ChaosFault};
 use super::print_progress;
 
-/// Under this variable a fault that cannot be brought is an error, not something to leave out.
+/// If this variable is `1`, an unsupported fault is an error instead of being skipped.
 pub const REQUIRED_ENV_VAR: &str = "LEASEHOLD_CHAOS_REQUIRED";
 
-/// What there is.
+/// The capabilities that are available for injecting faults.
 #[derive(Debug, Clone, Default)]
 pub struct Capabilities {
     available: BTreeSet<Capability>,
-    /// The library that fakes the wall clock.
+    /// Path to libfaketime, if it is installed.
     pub faketime_library: Option<PathBuf>,
 }
 
 impl Capabilities {
-    /// Tries everything out that does not depend on the target.
+    /// Probes all capabilities that do not depend on the target.
     #[must_use]
     pub fn probe() -> Self {
         let mut capabilities = Self { faketime_library: find_faketime_library(), ..Self::default() };
@@ -45,29 +45,27 @@ impl Capabilities {
         capabilities
     }
 
-    /// Something that the target or another library brings.
+    /// Adds a capability provided by the target or by another module.
     pub fn add(&mut self, capability: Capability) {
         self.available.insert(capability);
     }
 
-    /// Something that is not to be counted on.
     pub fn remove(&mut self, capability: Capability) {
         self.available.remove(&capability);
     }
 
-    /// Whether it is there.
     #[must_use]
     pub fn has(&self, capability: Capability) -> bool {
         self.available.contains(&capability)
     }
 
-    /// Whether a fault can be brought here.
+    /// Returns whether all capabilities that `fault` requires are available.
     #[must_use]
     pub fn supports(&self, fault: ChaosFault) -> bool {
         fault.required_capabilities().iter().all(|capability| self.has(*capability))
     }
 
-    /// The faults that cannot be brought, each with what is missing.
+    /// Returns each unsupported fault with a description of the missing capability.
     #[must_use]
     pub fn unsupported_faults(&self) -> Vec<(ChaosFault, &'static str)> {
         let missing =
@@ -75,7 +73,8 @@ impl Capabilities {
         ChaosFault::ALL.into_iter().filter_map(|fault| Some((fault, missing(fault)?.requirement()))).collect()
     }
 
-    /// Says loudly what is left out. It is an error under [`REQUIRED_ENV_VAR`], but for what a target may lack.
+    /// Prints the faults that are skipped. Fails if [`REQUIRED_ENV_VAR`] is `1`, unless all of them require a
+    /// target-specific capability.
     pub fn report_unsupported(&self) -> Result<()> {
         let unsupported = self.unsupported_faults();
         for (fault, missing) in &unsupported {
@@ -99,7 +98,7 @@ fn command_succeeds(program: &str, arguments: &[&str]) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// A namespace without a name ends with its command.
+/// Runs `script` in an anonymous network namespace, which disappears when the script exits.
 fn succeeds_in_netns(script: &str) -> bool {
     command_succeeds("unshare", &["--net", "sh", "-c", &format!("ip link set lo up && {script}")])
 }
@@ -113,7 +112,7 @@ fn nat_rule_script() -> String {
     format!("nft 'add table ip t; add chain ip t c {{ type nat hook output priority -100; }}; add rule ip t c {rule}'")
 }
 
-/// With a rule that chooses among them.
+/// Returns a script that sets up HTB classes and a packet filter rule that selects one of them.
 fn htb_script() -> String {
     let queue = "tc qdisc add dev lo root handle 1: htb default 1";
     let class = "tc class add dev lo parent 1: classid 1:2 htb rate 64kbit";

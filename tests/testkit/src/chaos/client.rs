@@ -1,4 +1,4 @@
-//! The driver's side of a client process.
+//! The driver's handle to a client process.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -17,51 +17,50 @@ use super::cpu_contention::AdaptiveDeadline;
 use super::phase::Phase;
 use super::principals;
 
-/// Workers of all incarnations of one client process have numbers below this, beside its own.
+/// Size of the worker id range reserved for each client process, across all its incarnations.
 const WORKER_IDS_PER_CLIENT: u32 = 100_000;
-/// Workers of one incarnation.
+/// Maximum number of workers per incarnation.
 const WORKERS_MAX: u32 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A lock comes into a phase, in this client process.
+/// A client process's number and the phase that one of its locks just entered.
 pub type PhaseEvent = (u32, Phase);
 
-/// What client processes are started with.
+/// Settings shared by all client processes.
 #[derive(Debug, Clone)]
 pub struct ClientSettings {
-    /// Where the nodes are.
+    /// Comma-separated client addresses of the nodes.
     pub endpoints: String,
-    /// Workers of each.
+    /// Number of workers per client process.
     pub workers: u32,
-    /// Locks that all compete for.
+    /// Number of contended locks.
     pub locks: u32,
-    /// What all random choices follow from.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// Where histories go.
+    /// Directory for the history journals.
     pub dir: PathBuf,
-    /// The mode of this program that is such a client.
+    /// The `chaos` subcommand, with its arguments, that runs the client.
     pub subcommand_args: Vec<String>,
     /// See [`WorkloadOptions::copies`](crate::workload::WorkloadOptions::copies).
     pub send_duplicates: bool,
-    /// Each has a token.
     pub uses_access_tokens: bool,
 }
 
-/// What the clients of a run do.
+/// The workload that the clients of a run execute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum WorkloadKind {
-    /// Everything that clients of Leasehold can do.
+    /// Exercises all Leasehold client operations.
     #[default]
     Everything,
-    /// The same, of a cluster that needs tokens. One client is revoked in the middle, and let in again.
+    /// Exercises all operations with access tokens required. One client loses access mid-run and then regains it.
     Tokens,
-    /// They compete for locks, the same way with every target; they are judged by what they counted on.
+    /// Contends for locks in the same way on every target, and checks mutual exclusion as seen by the clients.
     Compete,
 }
 
 impl WorkloadKind {
-    /// The mode of this program that is such a client of a target.
+    /// Returns the `chaos` subcommand that runs this workload against `target`.
     #[must_use]
     pub fn client_subcommand(self, target: &str) -> Vec<String> {
         match self {
@@ -71,7 +70,7 @@ impl WorkloadKind {
     }
 }
 
-/// One client process, and those that were killed before it.
+/// A client process. Each restart begins a new incarnation.
 #[derive(Debug)]
 pub struct ClientProcess {
     number: u32,
@@ -80,14 +79,14 @@ pub struct ClientProcess {
     child: Option<Child>,
     stdin: Option<ChildStdin>,
     incarnation: u32,
-    /// Grants of the present incarnation; those before it.
+    /// Number of grants in the current incarnation.
     grant_count: Arc<AtomicU64>,
     earlier_grant_count: u64,
     phase_events: mpsc::Sender<PhaseEvent>,
 }
 
 impl ClientProcess {
-    /// One that does not run yet.
+    /// Creates the handle without starting the process.
     #[must_use]
     pub fn new(
         number: u32,
@@ -109,31 +108,31 @@ impl ClientProcess {
         }
     }
 
-    /// Which client process a worker belongs to.
+    /// Returns the number of the client process that owns `worker`.
     #[must_use]
     pub fn number_for_worker(worker: u32) -> u32 {
         worker / WORKER_IDS_PER_CLIENT
     }
 
-    /// Its number, from 1.
+    /// Returns the client number, starting at 1.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// Its process id while it runs.
+    /// Returns the process id, or `None` if the process is not running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Grants so far, of all incarnations.
+    /// Returns the total number of grants across all incarnations.
     #[must_use]
     pub fn grant_count(&self) -> u64 {
         self.earlier_grant_count + self.grant_count.load(Ordering::Relaxed)
     }
 
-    /// Starts it, with a new file for its history.
+    /// Starts a new incarnation with its own history journal.
     pub fn start(&mut self) -> Result<()> {
         let first_worker = self.number * WORKER_IDS_PER_CLIENT + self.incarnation * WORKERS_MAX;
         let settings = &self.settings;
@@ -174,19 +173,19 @@ impl ClientProcess {
         Ok(())
     }
 
-    /// Asks for a word at the next moment when one of its locks comes into that phase.
+    /// Requests an event the next time one of the client's locks enters `phase`.
     pub fn watch_phase(&mut self, phase: Phase) {
         self.send_line(&format!("aim {phase}"));
     }
 
-    /// A process that was just killed cannot be told anything.
+    /// Writes a line to the client's stdin. Errors are ignored because the process may just have been killed.
     fn send_line(&mut self, line: &str) {
         if let Some(stdin) = &mut self.stdin {
             let _ = writeln!(stdin, "{line}").and_then(|()| stdin.flush());
         }
     }
 
-    /// A signal, if it runs.
+    /// Sends a signal to the process if it is running.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         if let Some(child) = &self.child {
             let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
@@ -195,7 +194,7 @@ impl ClientProcess {
         Ok(())
     }
 
-    /// kill -9, and waits for the process to be gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) -> Result<()> {
         self.stdin = None;
         if let Some(mut child) = self.child.take() {
@@ -205,19 +204,20 @@ impl ClientProcess {
         Ok(())
     }
 
-    /// How it ended, if it did: it never should by itself.
+    /// Returns the exit status if the process has exited. A client should never exit on its own.
     pub fn try_wait(&mut self) -> Result<Option<std::process::ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         Ok(child.try_wait()?)
     }
 
-    /// Tells it to end in an orderly way.
+    /// Requests a graceful shutdown.
     pub fn request_stop(&mut self) {
         self.send_line("stop");
         self.stdin = None;
     }
 
-    /// Waits for that. A process that takes too long is killed: then the rest of its calls is unknown.
+    /// Waits for the process to exit. If the deadline expires, kills it and returns `false`; the outcomes of its
+    /// pending calls are then unknown.
     pub async fn wait_for_exit(&mut self, deadline: &AdaptiveDeadline) -> Result<bool> {
         while self.try_wait()?.is_none() && self.child.is_some() {
             if deadline.has_expired() {
@@ -233,12 +233,12 @@ impl ClientProcess {
 
 impl Drop for ClientProcess {
     fn drop(&mut self) {
-        // Nothing can be done about a process that cannot be killed.
+        // There is no way to recover if the kill fails.
         let _ = self.kill();
     }
 }
 
-/// Until the process ends.
+/// Reads grant counts and phase events from the client until it exits.
 fn read_client_output(
     number: u32,
     reader: impl BufRead,
@@ -248,7 +248,7 @@ fn read_client_output(
     for line in reader.lines().map_while(Result::ok) {
         match line.split_once(' ') {
             Some(("granted", count)) => grant_count.store(count.parse().unwrap_or(0), Ordering::Relaxed),
-            // Nobody waits for more than a few.
+            // Drop the event if the channel is full: the driver only waits for a few.
             Some(("phase", name)) => drop(Phase::from_name(name).map(|phase| phase_events.try_send((number, phase)))),
             _ => {}
         }

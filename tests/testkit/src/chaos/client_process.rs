@@ -1,7 +1,8 @@
-//! A client process of a run: workers that record what they see in a file, and tell the driver where their locks are.
+//! The client process of a chaos run. Its workers record their calls in a journal and report lock phases to the driver.
 //!
-//! The driver speaks to it in lines: `aim PHASE` asks for a line `phase PHASE` at the next moment when a lock comes
-//! into it; `stop`, or the end of its input, ends it in an orderly way. It says `granted N` again and again.
+//! The driver controls it with a line-based protocol. After `aim PHASE`, the client prints `phase PHASE` the next time
+//! a lock enters that phase. `stop` or the end of input triggers a graceful shutdown. The client also prints `granted
+//! N` periodically.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,49 +24,49 @@ use super::{Competitor, CompetitorProfile};
 use crate::history::Journal;
 use crate::workload::{WorkloadOptions, is_raw_grpc_client, run_raw_grpc_client, run_worker, spread_over_nodes};
 
-/// Between two words about the grants so far.
+/// Interval between reports of the grant count.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_millis(100);
-/// How long an orderly end may take.
+/// How long to wait for outstanding requests during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What a client process is started with.
+/// Command-line arguments of a client process.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ClientArgs {
-    /// Where the nodes are: HOST:PORT,…
+    /// Node addresses: HOST:PORT,…
     #[arg(long, value_delimiter = ',')]
     pub endpoints: Vec<String>,
-    /// The file that everything is recorded in; must not exist
+    /// File to record the history in; must not exist
     #[arg(long)]
     pub journal: PathBuf,
-    /// Number of its first worker
+    /// Id of the first worker
     #[arg(long)]
     pub first_worker: u32,
-    /// How many workers
+    /// Number of workers
     #[arg(long)]
     pub workers: u32,
-    /// Locks that all compete for
+    /// Number of contended locks
     #[arg(long)]
     pub locks: u32,
-    /// What all random choices follow from
+    /// Seed for all random choices
     #[arg(long)]
     pub seed: u64,
-    /// Send no request again as it is, under the same attempt: the cluster begins at an older format level
+    /// Never resend a request under the same attempt number; for clusters that start at an older format level
     #[arg(long)]
     pub no_copies: bool,
-    /// The certificate of the cluster, which is encrypted
+    /// CA certificate of the encrypted cluster
     #[arg(long, requires = "token")]
     pub authority: Option<PathBuf>,
-    /// The file with its token
+    /// File containing the client's access token
     #[arg(long, requires = "authority")]
     pub token: Option<PathBuf>,
 }
 
-/// How clients compete that are to be compared: mostly for a moment, so that a gap shows.
+/// Returns the profile used to compare targets. Most holds are brief, so that gaps in service are visible.
 fn comparison_profile(locks: u32) -> CompetitorProfile {
     CompetitorProfile {
         lock_count: locks,
-        // The least that etcd grants with its own times, in its whole seconds.
+        // The minimum TTL that etcd grants with its default timing, in whole seconds.
         ttl: Duration::from_secs(2),
         wait_timeout: Duration::from_secs(4),
         skip_keep_alive_one_in: 0,
@@ -75,7 +76,7 @@ fn comparison_profile(locks: u32) -> CompetitorProfile {
     }
 }
 
-/// Does everything that a client of Leasehold can do, until it is told to stop.
+/// Exercises all Leasehold client operations until the driver requests a stop.
 pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
     let dir = args.journal.parent().unwrap_or(Path::new("."));
     let resources = SharedResources::open(&resource::log_path(dir))?;
@@ -110,7 +111,7 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
     .await
 }
 
-/// Competes for locks, the same way with every target, until it is told to stop.
+/// Contends for locks, in the same way on every target, until the driver requests a stop.
 pub async fn run_compete_workload(target: TargetName, args: ClientArgs) -> Result<()> {
     run_workers(&args, |number, observer, _, stop| {
         let (endpoints, habits, seed) = (args.endpoints.clone(), comparison_profile(args.locks), args.seed);
@@ -142,7 +143,7 @@ async fn run_competitor<L: Locker>(
     }
 }
 
-/// Lets all workers of a process work until it is told to stop.
+/// Runs all workers of this process until the driver requests a stop.
 async fn run_workers<F>(
     args: &ClientArgs,
     worker: impl Fn(u32, Arc<JournalObserver>, Journal, CancellationToken) -> F,
@@ -167,7 +168,7 @@ where
     Ok(())
 }
 
-/// Until there is a node to talk to.
+/// Retries `connect` until it succeeds. Returns `None` if `stop` is cancelled first.
 async fn connect_with_retry<T, E, F>(stop: &CancellationToken, connect: impl Fn() -> F) -> Option<T>
 where
     F: Future<Output = Result<T, E>>,

@@ -1,4 +1,4 @@
-//! A client that competes with others for a few locks, and has everything recorded that it asks and hears.
+//! A client that contends with others for a few locks and records every request and response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,29 +14,27 @@ use super::locker::Locker;
 use crate::clock::Moment;
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// A lease is renewed so many times in its life.
 const RENEWALS_PER_TTL: u32 = 6;
 
-/// How a client competes. Where it does something in one case of so many, 0 is never.
+/// Parameters of a competitor's behavior. For the "one in N" settings, 0 means never.
 #[derive(Debug, Clone)]
 pub struct CompetitorProfile {
-    /// Locks that all compete for.
+    /// Number of contended locks.
     pub lock_count: u32,
-    /// Time to live of all leases.
+    /// TTL of every lease.
     pub ttl: Duration,
-    /// The longest wait for a lock.
     pub wait_timeout: Duration,
-    /// It is itself away while it waits, and does not keep alive what it asks under, in one wait of so many.
+    /// In one of this many waits, the client simulates a stall and does not keep its lease alive while waiting.
     pub skip_keep_alive_one_in: u32,
-    /// The longest time that it usually stays.
+    /// Maximum duration of a normal hold.
     pub hold_time_max: Duration,
-    /// The longest time that it stays in one case of so many.
+    /// Maximum duration of a long hold, and N such that one in N holds is long.
     pub long_hold: (Duration, u32),
-    /// It neither renews nor releases, in one case of so many.
+    /// One in this many holds is left to expire instead of being released.
     pub abandon_one_in: u32,
 }
 
-/// One client at work.
+/// A worker that repeatedly acquires, holds and releases contended locks.
 #[derive(Debug)]
 pub struct Competitor<L> {
     locker: L,
@@ -47,7 +45,7 @@ pub struct Competitor<L> {
     request_counter: u64,
 }
 
-/// What it was granted, and the words under which that is recorded.
+/// A granted lock, with the identifiers under which it appears in the history.
 struct RecordedHold<H> {
     handle: H,
     name: String,
@@ -56,14 +54,14 @@ struct RecordedHold<H> {
 }
 
 impl<L: Locker> Competitor<L> {
-    /// Its choices follow from seed and number.
+    /// Creates a competitor whose random choices are determined by `seed` and `worker`.
     #[must_use]
     pub fn new(locker: L, worker: u32, profile: CompetitorProfile, seed: u64, observer: Arc<dyn Observer>) -> Self {
         let random = StdRng::seed_from_u64(seed ^ (u64::from(worker) << 32));
-        Self { locker, worker, profile: profile, observer, random, request_counter: 0 }
+        Self { locker, worker, profile, observer, random, request_counter: 0 }
     }
 
-    /// Until it is told to stop, wherever it is then: what it holds runs out.
+    /// Runs until `stop` is cancelled. The current step is aborted, and any held lock is left to expire.
     pub async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             tokio::select! {
@@ -116,7 +114,7 @@ impl<L: Locker> Competitor<L> {
 
     async fn hold_and_release(&mut self, hold: RecordedHold<L::Hold>) {
         let (granted_at, ttl) = (Moment::now(), self.profile.ttl);
-        // What it was told may be old by now.
+        // The grant may already be stale, so confirm it with a renewal.
         let Some(mut until) = self.renew(&hold, ttl).await else { return };
         let hold_time =
             if self.one_in(self.profile.long_hold.1) { self.profile.long_hold.0 } else { self.profile.hold_time_max };
@@ -135,7 +133,8 @@ impl<L: Locker> Competitor<L> {
         }
     }
 
-    /// Until when it may count on the lock; None: it is lost, or there was no answer in time.
+    /// Renews the lease and returns the new local deadline. Returns `None` if the lease is lost or the renewal fails or
+    /// times out.
     async fn renew(&mut self, hold: &RecordedHold<L::Hold>, time_limit: Duration) -> Option<Moment> {
         let (sent, ttl_ms) = (Moment::now(), to_millis(self.profile.ttl));
         let lease = hold.lease.clone();
@@ -160,7 +159,7 @@ impl<L: Locker> Competitor<L> {
     async fn unlock(&mut self, handle: RecordedHold<L::Hold>) {
         let RecordedHold { handle, name, token, .. } = handle;
         let number = self.observer.sent(&Operation::Release(v1::ReleaseRequest { name, token, ..Default::default() }));
-        // One whose release gets lost runs out by itself.
+        // If the release is lost, the lease expires on its own.
         let response = match timeout(self.profile.ttl, self.locker.unlock(handle)).await {
             Ok(Ok(())) => Answer::Release(v1::ReleaseResponse { released: true, ..Default::default() }),
             Ok(Err(error)) => unknown_outcome_response(&error),
@@ -178,7 +177,7 @@ fn acquire_response(result: Acquired) -> Answer {
     Answer::Acquire(v1::AcquireResponse { result: Some(result) })
 }
 
-/// It may have happened.
+/// Converts an error into a response meaning that the operation may or may not have been applied.
 fn unknown_outcome_response(error: &anyhow::Error) -> Answer {
     let message = format!("{error:#}");
     Answer::Error(v1::Error { code: tonic::Code::Unknown.into(), message, ..Default::default() })

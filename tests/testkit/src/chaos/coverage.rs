@@ -1,4 +1,4 @@
-//! Which cells of the matrix fault × role × phase were hit, over any number of runs.
+//! Tracks which cells of the fault × role × phase matrix have been hit, across any number of runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,18 +10,17 @@ use serde::{Deserialize, Serialize};
 use super::fault::{ChaosFault, VictimRole};
 use super::phase::Phase;
 
-/// One cell.
+/// One cell of the coverage matrix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CoverageCell {
-    /// What was done.
     pub fault: ChaosFault,
-    /// To whom.
+    /// The role of the victim.
     pub role: VictimRole,
-    /// While a lock was in this phase.
+    /// The phase that a lock was in during the fault.
     pub phase: Phase,
 }
 
-/// How often each cell was hit.
+/// Hit counts per cell.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coverage(BTreeMap<CoverageCell, u64>);
 
@@ -33,37 +32,35 @@ struct CellHits {
 }
 
 impl Coverage {
-    /// All cells that make sense.
+    /// Returns all cells whose fault applies to their role.
     pub fn cells() -> impl Iterator<Item = CoverageCell> {
         let pairs =
             ChaosFault::ALL.into_iter().flat_map(|fault| fault.roles().into_iter().map(move |role| (fault, role)));
         pairs.flat_map(|(fault, role)| Phase::ALL.into_iter().map(move |phase| CoverageCell { fault, role, phase }))
     }
 
-    /// One more hit.
     pub fn record_hit(&mut self, cell: CoverageCell) {
         *self.0.entry(cell).or_default() += 1;
     }
 
-    /// How often.
     #[must_use]
     pub fn hits(&self, cell: CoverageCell) -> u64 {
         self.0.get(&cell).copied().unwrap_or(0)
     }
 
-    /// Adds what another run hit.
+    /// Adds the hit counts of `other`.
     pub fn merge(&mut self, other: &Self) {
         for (cell, hits) in &other.0 {
             *self.0.entry(*cell).or_default() += hits;
         }
     }
 
-    /// Cells that make sense and were never hit, of the faults that `counts`.
+    /// Returns the cells that were never hit, considering only faults for which `include` returns true.
     pub fn missing(&self, include: impl Fn(ChaosFault) -> bool) -> Vec<CoverageCell> {
         Self::cells().filter(|cell| include(cell.fault) && self.hits(*cell) == 0).collect()
     }
 
-    /// Reads a file that [`Coverage::save`] wrote; one that is not there is empty.
+    /// Reads a file written by [`Coverage::save`]. A missing file yields empty coverage.
     pub fn load(path: &Path) -> Result<Self> {
         if !path.exists() {
             return Ok(Self::default());
@@ -73,7 +70,7 @@ impl Coverage {
         Ok(Self(rows.into_iter().map(|row| (row.cell, row.hits)).collect()))
     }
 
-    /// Writes it, whole or not at all.
+    /// Writes the coverage to `path` atomically.
     pub fn save(&self, path: &Path) -> Result<()> {
         let rows: Vec<CellHits> = self.0.iter().map(|(cell, hits)| CellHits { cell: *cell, hits: *hits }).collect();
         let temporary = path.with_extension("partial");

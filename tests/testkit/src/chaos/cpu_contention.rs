@@ -1,6 +1,5 @@
-//! How much of the machine others take from a run. Patience with a cluster is counted in what the run was given: on a
-//! machine that is busy with something else, what takes long is not the cluster's fault. What its own processes burn is
-//! no excuse.
+//! Measures how much CPU time unrelated processes take from a run, and extends deadlines accordingly, so that a busy
+//! machine is not mistaken for a slow cluster. CPU time used by the run's own processes does not extend deadlines.
 
 use std::collections::HashMap;
 use std::fs;
@@ -15,15 +14,15 @@ use crate::clock::Moment;
 use crate::cpu::{CpuTicks, proc_stat_fields};
 use crate::percentiles::Percentiles;
 
-/// A thread that sleeps so long shows by how much it wakes up late.
+/// Duration of the sleep used to measure wakeup delay.
 const PROBE_SLEEP: Duration = Duration::from_millis(10);
-/// Between two looks at what all processes have used.
+/// Interval between samples of CPU usage.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// However much others take, so much of the time that passes counts: patience lasts at most ten times as long.
+/// At least this fraction of elapsed time always counts toward a deadline, so a timeout is extended at most tenfold.
 const CPU_SHARE_MIN: f64 = 0.1;
 
-/// Watches the machine. The kernel's own threads count as others. Cheap to clone; the last clone that is dropped ends
-/// it.
+/// Monitors CPU contention. Kernel threads count as unrelated processes. Cheap to clone; monitoring stops when the last
+/// clone is dropped.
 #[derive(Debug, Clone)]
 pub struct ContentionMonitor(Arc<MonitorHandle>);
 
@@ -36,26 +35,24 @@ struct MonitorHandle {
 #[derive(Debug, Default)]
 struct ContentionSamples {
     started_at: Moment,
-    /// Of all that passed, what others took.
+    /// The part of the elapsed time that was lost to unrelated processes.
     stolen_time: Duration,
     wakeup_delays: Vec<Duration>,
 }
 
-/// How a run was held up by others, for its report.
+/// CPU contention during a run, for its report.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct ContentionStats {
-    /// Share of the machine that others took, in percent.
+    /// Percentage of CPU time used by unrelated processes.
     pub stolen_percent: f64,
-    /// How late a thread of the driver woke up from a short sleep, in ms.
+    /// Median delay with which a driver thread woke from a short sleep.
     pub wakeup_delay_p50_ms: f64,
-    /// The same.
     pub wakeup_delay_p99_ms: f64,
-    /// The same.
     pub wakeup_delay_max_ms: f64,
 }
 
 impl ContentionMonitor {
-    /// Begins.
+    /// Starts the sampling thread.
     pub fn start() -> Result<Self> {
         let samples =
             Arc::new(Mutex::new(ContentionSamples { started_at: Moment::now(), ..ContentionSamples::default() }));
@@ -65,7 +62,7 @@ impl ContentionMonitor {
         Ok(Self(Arc::new(handle)))
     }
 
-    /// Patience that begins now and lasts for so long of what the run is given.
+    /// Returns a deadline that expires after `timeout`, not counting stolen time.
     #[must_use]
     pub fn deadline(&self, timeout: Duration) -> AdaptiveDeadline {
         AdaptiveDeadline {
@@ -76,7 +73,7 @@ impl ContentionMonitor {
         }
     }
 
-    /// How it was so far.
+    /// Returns the statistics since monitoring started.
     #[must_use]
     pub fn stats(&self) -> ContentionStats {
         let samples = self.0.samples.lock().unwrap_or_else(PoisonError::into_inner);
@@ -90,7 +87,7 @@ impl ContentionMonitor {
         }
     }
 
-    /// By how much longer than on a machine of its own a run has to be waited for, from 1 to 10: over all of it.
+    /// Returns how much contention has slowed down the run as a whole, as a factor from 1 to 10.
     #[must_use]
     pub fn slowdown_factor(&self) -> f64 {
         1.0 / (1.0 - self.stats().stolen_percent / 100.0).max(CPU_SHARE_MIN)
@@ -107,7 +104,7 @@ impl Drop for MonitorHandle {
     }
 }
 
-/// How long something may take.
+/// A deadline that is extended by the time lost to CPU contention.
 #[derive(Debug)]
 pub struct AdaptiveDeadline {
     monitor: ContentionMonitor,
@@ -117,19 +114,17 @@ pub struct AdaptiveDeadline {
 }
 
 impl AdaptiveDeadline {
-    /// Since when it lasts.
     #[must_use]
     pub fn started_at(&self) -> Moment {
         self.started_at
     }
 
-    /// How long it lasts, with what others took since it began.
+    /// Returns the timeout plus the time stolen since the deadline was created.
     #[must_use]
     pub fn effective_timeout(&self) -> Duration {
         self.timeout + (self.monitor.stolen_time() - self.stolen_at_start)
     }
 
-    /// Whether it is at an end.
     #[must_use]
     pub fn has_expired(&self) -> bool {
         self.started_at.elapsed() > self.effective_timeout()
@@ -156,13 +151,13 @@ fn sample_loop(samples: &Mutex<ContentionSamples>, stop: &AtomicBool) {
     }
 }
 
-/// Time of all processors so far, in ticks.
+/// Cumulative time of all CPUs, in clock ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CpuUsage {
-    /// Idle or not.
+    /// Idle and busy time.
     total: u64,
     busy: u64,
-    /// By this process and all that come from it.
+    /// Time used by this process and its descendants.
     process_tree: u64,
 }
 
@@ -173,15 +168,15 @@ impl CpuUsage {
         for entry in fs::read_dir("/proc")? {
             let path = entry?.path();
             let is_process = path.file_name().is_some_and(|name| name.as_encoded_bytes()[0].is_ascii_digit());
-            // One that ends meanwhile is its parent's.
+            // If the process has just exited, its time is attributed to its parent.
             if let Some(process) = is_process.then(|| fs::read_to_string(path.join("stat")).ok()).flatten() {
                 processes.extend(ProcessStat::parse(&process).map(|process| (process.id, process)));
             }
         }
-        Ok(Self { total: total, busy, process_tree: process_tree_ticks(&processes, std::process::id()) })
+        Ok(Self { total, busy, process_tree: process_tree_ticks(&processes, std::process::id()) })
     }
 
-    /// The share of the machine that others took.
+    /// Returns the fraction of CPU time used by unrelated processes since `earlier`.
     fn stolen_share_since(self, earlier: Self) -> f64 {
         let all = self.total.saturating_sub(earlier.total).max(1);
         let others = self
@@ -196,7 +191,7 @@ impl CpuUsage {
 struct ProcessStat {
     id: u32,
     parent: u32,
-    /// By it and its children that have ended.
+    /// CPU time of the process and its reaped children.
     ticks: u64,
 }
 

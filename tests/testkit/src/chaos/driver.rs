@@ -1,5 +1,4 @@
-//! Carries a plan out: injects each fault when a lock is in the phase that the plan names, watches over it, and heals
-//! it.
+//! Executes a fault plan: injects each fault when a lock enters the planned phase, monitors it, and heals it.
 
 use std::time::Duration;
 
@@ -16,18 +15,18 @@ use super::testbed::Testbed;
 use crate::clock::Moment;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(5);
-/// A step waits so long for somebody to be hit, then it is left out …
+/// How long a step waits for an available victim before it is skipped.
 const VICTIM_WAIT_MAX: Duration = Duration::from_millis(2_500);
-/// … and so long for a lock to come into its phase. Then the fault is injected without that.
+/// How long a step waits for a lock to enter its phase before the fault is injected anyway.
 const PHASE_WAIT_MAX: Duration = Duration::from_millis(1_200);
-/// Who is not run for so long between two ticks is on a machine that stands still, and so are all others.
+/// A longer gap between two ticks means that the whole machine stalled, including all other processes.
 const STALL_THRESHOLD: Duration = Duration::from_millis(400);
-/// A node that ends by itself so often is not started again.
+/// Nodes that exit unexpectedly are no longer restarted once the run has more than this many violations.
 const RESTARTS_MAX: usize = 2;
-/// Between two words to whoever watches a long run.
+/// Interval between progress messages during a long run.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A fault that was brought and healed.
+/// A fault that was injected and healed.
 #[derive(Debug, Clone)]
 pub(super) struct CompletedFault {
     pub(super) step: FaultStep,
@@ -37,20 +36,20 @@ pub(super) struct CompletedFault {
     pub(super) notes: Vec<String>,
 }
 
-/// A step whose time has come.
+/// A step that is due but has not been injected yet.
 struct PendingStep {
     step: FaultStep,
     due_at: Moment,
-    /// When the clients were asked for a word.
+    /// When the clients were instructed to watch for the step's phase.
     watching_since: Option<Moment>,
 }
 
-/// What came of a plan.
+/// The result of executing a plan.
 #[derive(Debug, Default)]
 pub(super) struct PlanOutcome {
     pub(super) faults: Vec<CompletedFault>,
     pub(super) skipped_steps: Vec<String>,
-    /// When the machine stood still.
+    /// Intervals during which the machine stalled.
     pub(super) stalls: Vec<(Moment, Moment)>,
     pub(super) violations: Vec<String>,
 }
@@ -74,7 +73,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Until the plan is over and everything is healed.
+    /// Runs until the plan is complete and all faults are healed.
     pub(super) async fn execute(mut self, plan: &FaultPlan) -> Result<PlanOutcome> {
         let mut steps = plan.steps.iter();
         let mut next = steps.next();
@@ -111,7 +110,8 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Of a long time between two ticks. What we do to others in one is meant to be short.
+    /// Records a stall if too much time has passed since the last tick. Assumes that the driver's own work in a tick is
+    /// brief.
     fn detect_stall(&mut self, last_tick: Moment) {
         let now = Moment::now();
         if now.since(last_tick) > STALL_THRESHOLD {
@@ -165,7 +165,7 @@ impl<'a> Driver<'a> {
     }
 
     fn watch_phase(&mut self, step: &FaultStep, victim: Victim) {
-        // Words from an aim before are not about this one.
+        // Discard events left over from an earlier step.
         while self.testbed.phase_events.try_recv().is_ok() {}
         match victim {
             Victim::Client(number) => self.testbed.client(number).watch_phase(step.phase),
@@ -197,7 +197,7 @@ impl<'a> Driver<'a> {
         self.check_unexpected_exits()
     }
 
-    /// A process that nobody does anything to has no reason to end.
+    /// Records a violation for each process that exited without a fault causing it, and restarts the process.
     fn check_unexpected_exits(&mut self) -> Result<()> {
         for id in 1..=self.testbed.nodes.len() as u64 {
             let is_under_fault = self.active_faults.iter().any(|active| {
@@ -231,7 +231,6 @@ impl<'a> Driver<'a> {
     }
 }
 
-/// The last lines.
 pub(super) fn last_lines(output: &str) -> String {
     const LINES: usize = 15;
     let lines: Vec<&str> = output.lines().collect();

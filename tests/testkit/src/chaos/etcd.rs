@@ -1,4 +1,4 @@
-//! etcd as a target: the nodes of Debian's `etcd-server`, on the same hosts and disks as ours, under the same faults.
+//! etcd as a target. Runs Debian's `etcd-server` on the same hosts and disks as Leasehold, under the same faults.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
@@ -19,22 +19,23 @@ use crate::checker::FinalNodeState;
 use crate::dump::NodeLog;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node that lags behind the others by more entries could not lead them soon.
+/// A node that lags by more entries than this could not take over as leader quickly.
 const LAG_MAX: u64 = 300;
-/// How long etcd may refuse to remove a member that is down: it notices that only after a while.
+/// How long to retry a membership change. etcd rejects the removal of a failed member until it has detected the
+/// failure.
 const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBER_CHANGE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// etcd, as this machine has it.
+/// The locally installed etcd.
 #[derive(Debug)]
 pub struct EtcdTarget {
     version: String,
-    /// Its members by the ids that they give themselves.
+    /// Maps etcd's member ids to node ids.
     members: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl EtcdTarget {
-    /// The one that is installed.
+    /// Detects the installed etcd version. Fails if etcd is not installed.
     pub fn new() -> Result<Self> {
         let output = Command::new("etcd").arg("--version").stderr(Stdio::null()).output();
         let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
@@ -49,12 +50,12 @@ impl EtcdTarget {
         let header = status.header?;
         let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         members.insert(header.member_id, node.id);
-        // Without a leader this is 0, which is the id of no member.
+        // If there is no leader, `status.leader` is 0, which matches no member.
         let leader = members.get(&status.leader).copied();
         Some(NodeStatus { term: header.raft_term, leader, applied: status.applied_index })
     }
 
-    /// The documented steps for a member that lost its data: `member remove`, then `member add`.
+    /// Follows etcd's documented procedure for a member that lost its data: `member remove`, then `member add`.
     async fn replace_member(&self, node: &NodeSpec, others: &[NodeSpec]) -> Result<()> {
         let mut client =
             EtcdClient::connect_lazy(&others.first().context("others run")?.client_address()).map_err(Error::msg)?;
@@ -67,7 +68,7 @@ impl EtcdTarget {
         };
         let removed = async {
             while let Err(error) = client.member_remove(member).await {
-                // An earlier try whose answer was lost has done it.
+                // An earlier attempt succeeded, but its response was lost.
                 if error.contains("member not found") {
                     break;
                 }
@@ -79,7 +80,7 @@ impl EtcdTarget {
         let added = async {
             loop {
                 match client.member_add(&peer).await {
-                    // For 5 s after a connection to a peer was made, etcd changes no membership.
+                    // etcd rejects membership changes for 5 s after connecting to a peer.
                     Err(error) if error.contains("unhealthy cluster") => sleep(MEMBER_CHANGE_RETRY_DELAY).await,
                     result => break result.map_err(Error::msg),
                 }
@@ -114,11 +115,11 @@ impl Target for EtcdTarget {
         let url = |peer: &str| peer.split_once('=').map(|(id, address)| format!("n{id}=http://{address}"));
         let cluster = spec.peers.split(',').filter_map(url).collect::<Vec<_>>().join(",");
         let mut argv = vec!["etcd".to_owned()];
-        // etcd makes this folder itself, readable for its user alone.
+        // etcd creates this directory itself, with owner-only permissions.
         let data_dir = spec.data_dir.join("etcd");
         argv.extend(server_args(&format!("n{}", spec.id), &data_dir, &client, &peer, &cluster));
         if options.join_existing {
-            // The last one counts.
+            // This overrides the earlier occurrence of the flag.
             argv.push("--initial-cluster-state=existing".into());
         }
         if options.log_retention == LogRetention::Short {
@@ -148,7 +149,7 @@ impl Target for EtcdTarget {
     }
 
     fn is_clean_exit(&self, status: ExitStatus) -> bool {
-        // It cleans up, then dies of the signal that told it to.
+        // After cleaning up, etcd re-raises the signal that triggered its shutdown.
         status.success() || status.signal() == Some(Signal::TERM.as_raw())
     }
 

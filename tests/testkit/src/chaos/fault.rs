@@ -1,6 +1,6 @@
-//! The faults of chaos runs, and on which role each makes sense.
+//! The faults that chaos runs inject, and the roles to which each applies.
 //!
-//! Damaged files, full disks and failing syncs are left to the tests of files and failpoints, and delays to the
+//! Corrupt files, full disks and failing syncs are covered by the file and failpoint tests. Delays are covered by the
 //! simulation.
 
 use std::fmt;
@@ -9,7 +9,7 @@ use std::str::FromStr;
 use anyhow::bail;
 use serde::{Deserialize, Serialize};
 
-/// One fault.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "`Fault::words` says what each one does")]
@@ -44,55 +44,54 @@ pub enum ChaosFault {
     LevelRaise,
 }
 
-/// The role that a fault hits.
+/// The role of a fault's victim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum VictimRole {
-    /// The node that leads at that moment.
+    /// The leader at the time of injection.
     Leader,
-    /// A node that follows at that moment.
+    /// A follower at the time of injection.
     Follower,
     /// A client process.
     Client,
-    /// All nodes at once, or one after another.
+    /// All nodes, either simultaneously or in turn.
     All,
 }
 
-/// What a machine must have for a fault.
+/// A feature of the machine or the target that a fault requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Capability {
-    /// Network namespaces and packet filters.
+    /// Network namespaces and packet filtering.
     NetworkNamespaces,
-    /// Packets sent twice by the packet filter.
+    /// The packet filter's `dup` statement.
     PacketDuplication,
-    /// Address translation in the packet filter, for a name server of the run.
+    /// Address translation in the packet filter, used to redirect queries to the mock DNS servers.
     Nat,
-    /// A rate limit on an interface.
+    /// Rate limiting on a network interface.
     RateLimit,
-    /// Several queues of an interface, each with a rate.
+    /// Multiple queues per interface, each with its own rate.
     TrafficClasses,
-    /// The library that fakes the wall clock.
+    /// libfaketime, for faking the wall clock.
     FakeTime,
-    /// Monotonic clocks of processes apart.
+    /// Per-process offsets for the monotonic clock.
     TimeNamespaces,
-    /// `prlimit`.
+    /// The `prlimit` tool.
     ProcessLimits,
-    /// File systems that can lose what was not flushed.
+    /// File systems that can discard unsynced writes.
     PowerCuts,
-    /// A binary with failpoints.
+    /// A binary built with failpoints.
     Failpoints,
-    /// A binary whose clock can be set for tests. Not etcd: Go reads clocks without the library that fakes them.
+    /// A binary whose clock can be controlled by tests. etcd lacks this because Go's clock reads bypass libfaketime.
     TestClock,
-    /// A format level that an operator raises.
+    /// A format level that an operator can raise.
     FormatLevels,
-    /// Nodes that know each other by names, and name servers that can be replaced.
+    /// Nodes that address each other by hostname, and DNS servers that can be replaced.
     Dns,
-    /// A node that notices an emptied data directory, and rejoins.
+    /// A node that detects a wiped data directory and rejoins automatically.
     RejoinAfterWipe,
 }
 
 impl ChaosFault {
-    /// All of them.
     pub const ALL: [Self; 28] = [
         Self::Kill,
         Self::KillInRecovery,
@@ -124,7 +123,7 @@ impl ChaosFault {
         Self::LevelRaise,
     ];
 
-    /// What it does, for people.
+    /// Returns a human-readable description of the fault.
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {
@@ -159,7 +158,7 @@ impl ChaosFault {
         }
     }
 
-    /// The roles that it can hit. [`Fault::inapplicable_reason`] says why it cannot hit the others.
+    /// Returns the roles to which the fault applies. See [`ChaosFault::inapplicable_reason`] for the others.
     #[must_use]
     pub fn roles(self) -> Vec<VictimRole> {
         [VictimRole::Leader, VictimRole::Follower, VictimRole::Client, VictimRole::All]
@@ -168,7 +167,7 @@ impl ChaosFault {
             .collect()
     }
 
-    /// Why the fault cannot hit this role. None if it can.
+    /// Returns why the fault does not apply to `role`, or `None` if it does.
     #[must_use]
     pub fn inapplicable_reason(self, role: VictimRole) -> Option<&'static str> {
         match (self, role) {
@@ -207,7 +206,6 @@ impl ChaosFault {
         }
     }
 
-    /// What the machine must have for it.
     #[must_use]
     pub fn required_capabilities(self) -> &'static [Capability] {
         match self {
@@ -241,7 +239,7 @@ impl ChaosFault {
         }
     }
 
-    /// What a second fault must not touch while it lasts.
+    /// Returns the part of the cluster that other faults must not touch while this one is active.
     #[must_use]
     pub fn scope(self) -> FaultScope {
         match self {
@@ -253,30 +251,30 @@ impl ChaosFault {
         }
     }
 
-    /// Whether it is over at the moment of its injection: only what was under way then counts as hit.
+    /// Returns whether the fault's effect is instantaneous. If so, only the phases in progress during injection count
+    /// as hit.
     #[must_use]
     pub fn is_instantaneous(self) -> bool {
         matches!(self, Self::Kill | Self::KillInRecovery | Self::PowerCut)
     }
 }
 
-/// What of a cluster a fault takes for itself.
+/// The part of the cluster that a fault uses exclusively.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultScope {
-    /// The process of its victim.
+    /// The victim's process.
     Process,
-    /// The ways between all.
+    /// The links between all hosts.
     Network,
     /// The clocks of all nodes.
     Clocks,
-    /// The ports of its victim.
+    /// The victim's ports.
     Ports,
-    /// All of it: nothing overlaps.
+    /// The whole cluster. No other fault may overlap.
     Cluster,
 }
 
 impl Capability {
-    /// All of them.
     pub const ALL: [Self; 14] = [
         Self::NetworkNamespaces,
         Self::PacketDuplication,
@@ -294,13 +292,14 @@ impl Capability {
         Self::RejoinAfterWipe,
     ];
 
-    /// Whether it is the target that has it, and not the machine: what one target alone has cannot be compared.
+    /// Returns whether the capability belongs to the target rather than the machine. Such capabilities are not used
+    /// when comparing targets.
     #[must_use]
     pub fn is_target_specific(self) -> bool {
         matches!(self, Self::Failpoints | Self::TestClock | Self::FormatLevels | Self::Dns | Self::RejoinAfterWipe)
     }
 
-    /// What is missing where it is not there.
+    /// Describes what is needed for this capability.
     #[must_use]
     pub fn requirement(self) -> &'static str {
         match self {

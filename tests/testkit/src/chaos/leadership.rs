@@ -1,4 +1,4 @@
-//! Who leads, asked again and again beside everything else: a node that is stopped takes long not to answer.
+//! Tracks the current leader. Polls in background tasks because a request to a paused node takes a long time to fail.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +11,7 @@ use super::target::{NodeSpec, NodeStatus, Target};
 use crate::clock::Moment;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// What a node said longer ago does not count while another one says something.
+/// Status samples older than this are ignored.
 const STATUS_AGE_MAX: Duration = Duration::from_millis(1_000);
 
 #[derive(Debug, Clone, Copy)]
@@ -21,12 +21,11 @@ struct StatusSample {
     leader: Option<u64>,
 }
 
-/// A change of the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub struct LeaderChange {
-    /// When it was seen first.
+    /// When the change was first observed.
     pub observed_at: Moment,
-    /// The new leader; None while no node knew one.
+    /// The new leader, or `None` if the nodes reported no leader.
     pub leader: Option<u64>,
 }
 
@@ -36,7 +35,7 @@ struct LeaderObservations {
     changes: Vec<LeaderChange>,
 }
 
-/// Watches who leads. Dropped, it stops.
+/// Polls the nodes for the current leader until dropped.
 #[derive(Debug)]
 pub struct LeaderMonitor {
     observations: Arc<Mutex<LeaderObservations>>,
@@ -44,7 +43,7 @@ pub struct LeaderMonitor {
 }
 
 impl LeaderMonitor {
-    /// Begins to ask all nodes.
+    /// Starts polling all nodes.
     #[must_use]
     pub fn start(target: &Arc<dyn Target>, nodes: &[NodeSpec]) -> Self {
         let observations = Arc::<Mutex<LeaderObservations>>::default();
@@ -63,13 +62,13 @@ impl LeaderMonitor {
         Self { observations, _pollers: pollers }
     }
 
-    /// Who leads now, as far as anybody said.
+    /// Returns the current leader according to recent status responses.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         current_leader(&self.observations.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// All changes so far.
+    /// Returns all leader changes observed so far.
     #[must_use]
     pub fn changes(&self) -> Vec<LeaderChange> {
         self.observations.lock().unwrap_or_else(PoisonError::into_inner).changes.clone()
@@ -85,7 +84,8 @@ fn record_sample(observations: &Mutex<LeaderObservations>, node: u64, sample: St
     }
 }
 
-/// The one that the highest term names: a deposed leader names itself for as long as it hears of no other.
+/// Returns the leader reported with the highest term. A deposed leader keeps reporting itself until it learns of a
+/// newer term.
 fn current_leader(observations: &LeaderObservations) -> Option<u64> {
     let now = Moment::now();
     let fresh = observations.samples.values().filter(|sample| now.since(sample.sampled_at) < STATUS_AGE_MAX);

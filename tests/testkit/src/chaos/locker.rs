@@ -1,4 +1,4 @@
-//! Clients that take locks in the same way, whatever the target is.
+//! A target-independent interface for lock clients.
 
 use std::future::Future;
 use std::pin::pin;
@@ -12,24 +12,24 @@ use tokio::time::timeout;
 
 use crate::cluster::CLUSTER_TIMEOUT;
 
-/// One attempt of a short call: our own client allows as much before it sends again to another node.
+/// Timeout for one attempt of a short call. The Leasehold client waits equally long before retrying on another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How long locks are held that nobody renews.
+/// TTL of preloaded locks, which are never renewed.
 const PRELOAD_TTL: Duration = Duration::from_secs(3600);
-/// etcd's words for a lease that has ended.
+/// etcd's error message for an expired or revoked lease.
 const LEASE_NOT_FOUND: &str = "lease not found";
 
-/// One client that takes locks, each under a lease of its own.
+/// A client that acquires each lock under a separate lease.
 pub trait Locker: Sized + Send + 'static {
-    /// What it was granted.
+    /// A handle to a granted lock.
     type Hold: Send + Sync + 'static;
 
-    /// A client of the nodes at these addresses. Each number is a client of its own.
+    /// Connects to the nodes at `endpoints`. `number` identifies the client.
     fn connect(endpoints: &[String], dialer: &Dialer, number: usize) -> impl Future<Output = Result<Self>> + Send;
 
-    /// Takes a lock, waiting up to `wait`; None when that ended without a grant. Where the lease begins before the
-    /// wait, it is kept alive meanwhile if the wait is `attended`.
+    /// Acquires a lock, waiting up to `wait`. Returns `None` if the wait ends without a grant. If the target starts the
+    /// lease before the wait, `keep_lease_alive` controls whether it is renewed while waiting.
     fn lock(
         &mut self,
         name: &str,
@@ -38,20 +38,18 @@ pub trait Locker: Sized + Send + 'static {
         keep_lease_alive: bool,
     ) -> impl Future<Output = Result<Option<Self::Hold>>> + Send;
 
-    /// Takes these locks, at most 64, under one lease that outlives any measurement, and keeps them.
+    /// Acquires up to 64 locks under one lease that outlasts any measurement, and never releases them.
     fn preload(&mut self, names: Vec<String>) -> impl Future<Output = Result<()>> + Send;
 
-    /// Renews the lease of a hold; false when it is over.
+    /// Renews the hold's lease. Returns `false` if the lease has ended.
     fn renew(&mut self, hold: &Self::Hold) -> impl Future<Output = Result<bool>> + Send;
 
-    /// Gives a hold back.
     fn unlock(&mut self, hold: Self::Hold) -> impl Future<Output = Result<()>> + Send;
 
-    /// The number that a guarded resource would compare.
+    /// Returns the hold's fencing token.
     fn token(hold: &Self::Hold) -> u64;
 }
 
-/// A client of Leasehold.
 #[derive(Debug)]
 pub struct LeaseholdLocker {
     client: Client,
@@ -97,14 +95,14 @@ impl Locker for LeaseholdLocker {
     }
 }
 
-/// A client of etcd: it talks to one node at a time, and to the next one after a failure.
+/// An etcd client that uses one node at a time and switches to the next after a failure.
 #[derive(Debug)]
 pub struct EtcdLocker {
     clients: Vec<EtcdClient>,
     current: usize,
 }
 
-/// A lock under a lease of its own.
+/// An etcd lock with its own lease.
 #[derive(Debug)]
 pub struct EtcdHold {
     lease: i64,
@@ -113,7 +111,7 @@ pub struct EtcdHold {
 }
 
 impl EtcdLocker {
-    /// Does a short call, which is safe to repeat, until a node has answered it.
+    /// Retries a short, idempotent call on successive nodes until one responds or `time_limit` expires.
     async fn call_with_retry<T, F>(&mut self, time_limit: Duration, call: impl Fn(EtcdClient) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, String>>,
@@ -153,7 +151,7 @@ impl Locker for EtcdLocker {
         wait: Duration,
         keep_lease_alive: bool,
     ) -> Result<Option<EtcdHold>> {
-        // etcd counts whole seconds.
+        // etcd TTLs are in whole seconds.
         let ttl_s = i64::try_from(ttl.as_secs())?;
         let lease = self.call_with_retry(wait, |mut etcd| async move { etcd.lease_grant(ttl_s).await }).await?;
         let mut etcd = self.clients[self.current].clone();
@@ -162,8 +160,8 @@ impl Locker for EtcdLocker {
             tokio::select! {
                 locked = &mut locking => break locked,
                 () = tokio::time::sleep(ttl / 3), if keep_lease_alive => {
-                    // A session of etcd's own library does the same. Whether the lease is alive shows when the lock is
-                    // granted.
+                    // Sessions in etcd's client library also renew while waiting. The result is ignored: an expired
+                    // lease is detected when the lock is granted.
                     let keep_alive = |mut etcd: EtcdClient| async move { etcd.lease_keep_alive(lease).await };
                     let _alive = self.call_with_retry(ttl / 3, keep_alive).await;
                 }
@@ -174,7 +172,7 @@ impl Locker for EtcdLocker {
             return Ok(Some(EtcdHold { lease, key: locked.key, revision }));
         }
         self.current = (self.current + 1) % self.clients.len();
-        // The end of the lease also ends the wait.
+        // Revoking the lease also cancels the wait.
         let _revoked = self.call_with_retry(wait, |mut etcd| async move { etcd.lease_revoke(lease).await }).await;
         Ok(None)
     }
@@ -204,7 +202,7 @@ impl Locker for EtcdLocker {
             async move { etcd.unlock(key).await }
         })
         .await?;
-        // A session of etcd's own library revokes its lease at its end, too.
+        // Sessions in etcd's client library also revoke their lease when closed.
         let revoked =
             self.call_with_retry(CLUSTER_TIMEOUT, |mut etcd| async move { etcd.lease_revoke(lease).await }).await;
         if revoked.as_ref().is_err_and(is_lease_not_found) { Ok(()) } else { revoked }

@@ -1,14 +1,16 @@
-//! Faults on real processes. Nodes and clients run in network namespaces, the schedule follows from a seed, and the
-//! checker judges what they leave behind.
+//! Fault injection on real processes. Nodes and clients run in network namespaces, the fault schedule is derived from a
+//! seed, and the checker verifies the resulting histories and logs.
 //!
-//! - [`run`] is one run. Its [`Testbed`](testbed::Testbed) has nodes, disks, a network and client processes.
-//! - A [`Plan`] lists faults. It prefers combinations of fault, role and phase that no run has had yet ([`Coverage`]).
-//! - A driver injects each fault ([`injection`]) when a lock comes into the planned phase. At the end all faults are
-//!   healed.
-//! - [`target`] is the lock service under test, [`etcd`] is one for comparison, and [`client_process`] is a client.
-//! - [`machine`] measures how much of the machine other processes take. [`many`] makes several runs side by side.
+//! - [`run`] performs one run. Its [`Testbed`](testbed::Testbed) owns the nodes, disks, network and client processes.
+//! - A [`FaultPlan`] lists the faults. It prefers combinations of fault, role and phase that no run has hit yet
+//!   ([`Coverage`]).
+//! - A driver injects each fault ([`injection`]) when a lock enters the planned phase. All faults are healed at the
+//!   end.
+//! - [`target`] defines the system under test, [`etcd`] adds etcd for comparison, and [`client_process`] is the client.
+//! - [`cpu_contention`] measures the CPU time used by unrelated processes. [`batch`] executes several runs
+//!   concurrently.
 //!
-//! Faults that this machine does not allow are left out, and named ([`Capabilities`]).
+//! Faults that this machine does not support are skipped and reported ([`Capabilities`]).
 
 pub mod batch;
 pub mod capabilities;
@@ -46,7 +48,7 @@ pub use coverage::Coverage;
 pub use plan::FaultPlan;
 pub use verify::recheck_run;
 
-/// Prints a line to stderr for the person who watches the run.
+/// Prints a progress message to stderr.
 #[expect(clippy::print_stderr, reason = "what a run does belongs to its output")]
 pub fn print_progress(line: &str) {
     eprintln!("{line}");

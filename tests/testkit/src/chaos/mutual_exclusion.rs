@@ -1,8 +1,9 @@
-//! What clients counted on, by what they recorded, and whether two of them ever did at once.
+//! Checks mutual exclusion from the clients' point of view, using their recorded histories.
 //!
-//! A client counts on a lock from the answer that granted it until it sends its release, or is told that its lease is
-//! gone, or until the last renewal that was answered, from its send, has lasted its ttl. Two clients never may at once.
-//! A granted lock must have a living lease behind it, and a later grant a higher token.
+//! A client considers a lock held from the response that granted it until the earliest of three events: it sends its
+//! release, it receives a response that its lease is gone, or one TTL passes since it sent its last successful renewal.
+//! These intervals must never overlap for two clients. In addition, a grant must have a live lease, and a later grant
+//! must have a higher token.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -15,7 +16,7 @@ use crate::history::{Call, Record, Response};
 
 const EXAMPLES_MAX: usize = 10;
 
-/// One time that a client counted on a lock.
+/// An interval during which a client considered a lock held.
 #[derive(Debug, Clone)]
 struct HoldInterval {
     name: Arc<str>,
@@ -24,9 +25,9 @@ struct HoldInterval {
     requested_at: Moment,
     from: Moment,
     until: Moment,
-    /// When the first renewal of the grant was answered.
+    /// When the first successful renewal of the grant completed.
     confirmed_at: Option<Moment>,
-    /// The lease had ended already when the client first renewed it.
+    /// Whether the lease had already expired when the client first renewed it.
     expired_on_arrival: bool,
 }
 
@@ -67,7 +68,7 @@ impl HoldInterval {
         let expiry_reported = renewals.iter().find(|record| record.response == Response::LeaseGone);
         let expiry_reported = expiry_reported.and_then(|record| record.completed_at);
         let local_deadline = alive().map(|record| record.sent_at().plus_ms(ttl_ms)).max();
-        // Until the first renewal is answered the client can only believe what it was told.
+        // Until the first renewal completes, the client can only rely on the grant response.
         let unconfirmed = || renewals.first().and_then(|record| record.completed_at).unwrap_or(from);
         let until = local_deadline.unwrap_or_else(unconfirmed);
         let until = until.min(released.unwrap_or(until)).min(expiry_reported.unwrap_or(until));
@@ -79,33 +80,32 @@ impl HoldInterval {
     }
 }
 
-/// What was found.
+/// The result of the mutual exclusion check.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct ExclusionVerdict {
-    /// Times that somebody was granted a lock.
     pub grants: usize,
-    /// Times that two clients counted on one lock at once.
+    /// Number of times that two clients considered the same lock held simultaneously.
     pub overlaps: usize,
-    /// Those among them in which the leases of both had been renewed after their grants.
+    /// Number of overlaps in which both clients had renewed their leases since the grant.
     pub confirmed_overlaps: usize,
-    /// The longest of them, in ms.
+    /// Duration of the longest overlap.
     pub overlap_ms_max: u64,
-    /// Grants with a dead lease.
+    /// Number of grants whose lease had already expired on arrival.
     pub expired_grants: usize,
-    /// Grants that were asked for later than others were granted and have no higher token.
+    /// Number of grants that were requested after another grant completed but did not get a higher token.
     pub tokens_out_of_order: usize,
-    /// Some of them, in words.
+    /// Descriptions of the first few violations.
     pub examples: Vec<String>,
 }
 
 impl ExclusionVerdict {
-    /// Judges what clients recorded.
+    /// Checks the clients' recorded histories.
     #[must_use]
     pub fn from_records(records: &[Record]) -> Self {
         Self::from_intervals(HoldInterval::from_records(records))
     }
 
-    /// Whether nothing was wrong.
+    /// Returns whether no violation was found.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.overlaps + self.expired_grants + self.tokens_out_of_order == 0
@@ -125,7 +125,7 @@ impl ExclusionVerdict {
         verdict
     }
 
-    /// `all` in the order of their grants.
+    /// `intervals` must be sorted by grant time.
     fn check_overlaps(&mut self, intervals: &[HoldInterval]) {
         for (index, held) in intervals.iter().enumerate() {
             if held.expired_on_arrival {
@@ -135,7 +135,7 @@ impl ExclusionVerdict {
             for other in intervals[index + 1..].iter().take_while(|other| other.from < held.until) {
                 let until = held.until.min(other.until);
                 if until <= other.from {
-                    // It never counted on it for any time.
+                    // The other interval is empty.
                     continue;
                 }
                 let both_confirmed = held.confirmed_at.zip(other.confirmed_at).map(|(one, other)| one.max(other));
@@ -238,7 +238,7 @@ mod tests {
             [grant(1, 1, 0, 10), renewed(1, 1, 10, 11), release(1, 1, 50), grant(2, 2, 5, 51), renewed(2, 2, 51, 52)];
         let verdict = ExclusionVerdict::from_records(&records);
         assert!(verdict.is_clean() && verdict.grants == 2, "{verdict:?}");
-        // An answer that comes late does not make a lease longer.
+        // A late response does not extend the lease.
         let records = [grant(1, 1, 0, 10), renewed(1, 1, 10, 100), grant(2, 2, 5, 110), renewed(2, 2, 110, 111)];
         assert!(ExclusionVerdict::from_records(&records).is_clean());
     }
@@ -252,7 +252,7 @@ mod tests {
         records.push(renewed(1, 1, 40, 41));
         let verdict = ExclusionVerdict::from_records(&records);
         assert_eq!((verdict.overlaps, verdict.confirmed_overlaps, verdict.overlap_ms_max), (1, 1, 31));
-        // One that was told is out of the way.
+        // The interval ends once the client learns that its lease is gone.
         records.push(renewal(1, 1, 80, 90, Response::LeaseGone));
         assert!(ExclusionVerdict::from_records(&records).is_clean());
     }

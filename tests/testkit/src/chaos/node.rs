@@ -1,4 +1,4 @@
-//! One node of a run: a process on a host of its own, with whatever is wrapped around it.
+//! A node of a chaos run: a process on its own host, started through optional wrapper commands.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -11,27 +11,25 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::target::{NodeSpec, StartOptions, Target};
 
-/// What of a node's log is looked at for its last words.
 const LOG_TAIL_BYTES_MAX: u64 = 16 << 10;
 
-/// What is wrapped around the process of a node.
+/// The wrapper commands and environment with which a node is launched.
 #[derive(Debug, Clone, Default)]
 pub struct LaunchWrapper {
-    /// Runs it on its host.
+    /// Command prefix that enters the node's network namespace.
     pub netns_prefix: Vec<String>,
-    /// Seconds between its monotonic clock and ours, where they can be apart.
+    /// Offset of the node's monotonic clock from the driver's, if time namespaces are available.
     pub monotonic_offset_s: Option<i64>,
-    /// Library that fakes its wall clock, and the file that says by how much.
+    /// Paths of libfaketime and of the file that holds the wall clock offset.
     pub faketime: Option<(PathBuf, PathBuf)>,
-    /// More words of its environment.
+    /// Extra environment variables.
     pub environment: Vec<(String, String)>,
 }
 
 impl LaunchWrapper {
-    /// The words before its command.
     fn command_prefix(&self) -> Vec<String> {
         let mut argv = self.netns_prefix.clone();
-        // Whatever becomes of the driver, its nodes end with it.
+        // Ensure that the node is killed when the driver exits.
         argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
         if let Some(offset) = self.monotonic_offset_s {
             argv.extend(["unshare", "--time", "--monotonic"].map(str::to_owned));
@@ -47,31 +45,29 @@ impl LaunchWrapper {
     }
 }
 
-/// One node.
+/// A node's process, which can be killed and restarted.
 #[derive(Debug)]
 pub struct NodeProcess {
-    /// Where it lives.
     pub spec: NodeSpec,
-    /// How it is started the next time.
+    /// Options for the next start.
     pub options: StartOptions,
-    /// What is wrapped around it then.
+    /// Wrapper for the next start.
     pub wrapper: LaunchWrapper,
     log: PathBuf,
     child: Option<Child>,
     stopped: bool,
-    /// Where the words of the present process begin in its log.
+    /// Offset in the log file at which the current process's output begins.
     log_start_offset: u64,
 }
 
 impl NodeProcess {
-    /// One that does not run yet.
+    /// Creates the handle without starting the process.
     #[must_use]
     pub fn new(spec: NodeSpec, options: StartOptions, wrapper: LaunchWrapper) -> Self {
         let log = spec.run_dir.join(format!("node-{}.log", spec.id));
-        Self { spec: spec, options, wrapper, log, child: None, stopped: false, log_start_offset: 0 }
+        Self { spec, options, wrapper, log, child: None, stopped: false, log_start_offset: 0 }
     }
 
-    /// Starts the process.
     pub fn start(&mut self, target: &dyn Target) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs already", self.spec.id);
         let output = OpenOptions::new().create(true).append(true).open(&self.log)?;
@@ -86,19 +82,19 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Its process id while it runs.
+    /// Returns the process id, or `None` if the node is not running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Whether it runs, stopped or not.
+    /// Returns whether the process exists, even if it is paused.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
-    /// kill -9, and waits for the process to be gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
             child.kill()?;
@@ -109,7 +105,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// A signal, if it runs.
+    /// Sends a signal to the process if it is running.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         if let Some(child) = &self.child {
             let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
@@ -123,23 +119,24 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Whether SIGTERM would end it in an orderly way: one that was started this moment is simply gone.
+    /// Returns whether the process has installed its SIGTERM handler. Right after startup, SIGTERM would kill it
+    /// without a graceful shutdown.
     #[must_use]
     pub fn handles_sigterm(&self) -> bool {
         let Some(pid) = self.pid() else { return true };
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         let caught = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
-        // One that has ended takes any signal.
+        // It is safe to send any signal to a zombie.
         status.contains("State:\tZ") || caught.is_none_or(|caught| caught >> (Signal::TERM.as_raw() - 1) & 1 == 1)
     }
 
-    /// Whether it is stopped by SIGSTOP.
+    /// Returns whether the process is paused by SIGSTOP.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.stopped
     }
 
-    /// How the process ended, if it did.
+    /// Returns the exit status if the process has exited.
     pub fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let (pid, status) = (child.id(), child.try_wait()?);
@@ -150,17 +147,17 @@ impl NodeProcess {
         Ok(status)
     }
 
-    /// What the library that fakes its wall clock leaves behind when the process is killed.
+    /// Removes the shared memory files that libfaketime leaves behind when the process is killed.
     fn remove_shared_memory(&self, pid: u32) {
         if self.wrapper.faketime.is_some() {
             for name in ["faketime_shm", "sem.faketime_sem"] {
-                // One that ended by itself has removed it.
+                // A process that exited normally has already removed the file.
                 let _ = fs::remove_file(format!("/dev/shm/{name}_{pid}"));
             }
         }
     }
 
-    /// What the present process, or the last one, has said: the end of it.
+    /// Returns the end of the output of the current or most recent process.
     pub fn log_tail(&self) -> Result<String> {
         let mut file = File::open(&self.log)?;
         let length = file.metadata()?.len();
@@ -170,20 +167,19 @@ impl NodeProcess {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// All that its processes have said.
+    /// Returns the output of all of this node's processes.
     #[must_use]
     pub fn log_text(&self) -> String {
         fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
-    /// A folder beside its data.
+    /// Returns the path of an auxiliary directory for this node in the run directory.
     #[must_use]
     pub fn sibling_dir(&self, suffix: &str) -> PathBuf {
         self.spec.run_dir.join(format!("node-{}-{suffix}", self.spec.id))
     }
 }
 
-/// In words: how a process ended.
 #[must_use]
 pub fn describe_exit(status: ExitStatus) -> String {
     match status.signal() {
@@ -194,12 +190,12 @@ pub fn describe_exit(status: ExitStatus) -> String {
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
-        // Nothing can be done about a process that cannot be killed.
+        // There is no way to recover if the kill fails.
         let _ = self.kill();
     }
 }
 
-/// Copies the content of a folder into another one, which is made.
+/// Recursively copies `from` to `to`, creating `to` if necessary.
 pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -208,7 +204,7 @@ pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
         if entry.file_type()?.is_dir() {
             copy_dir(&entry.path(), &path)?;
         } else if let Err(error) = fs::copy(entry.path(), path)
-            // A running node renames and removes files meanwhile.
+            // A running node may rename or remove files concurrently.
             && error.kind() != std::io::ErrorKind::NotFound
         {
             return Err(error.into());
@@ -217,12 +213,13 @@ pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What lies on the disk of a folder is there for good: an operator's hands are not what a power cut tests.
+/// Syncs the file system that contains `dir`, so that a later power cut does not undo changes made on behalf of an
+/// operator.
 pub fn sync_file_system(dir: &Path) -> Result<()> {
     Ok(rustix::fs::syncfs(File::open(dir)?)?)
 }
 
-/// Empties a folder, which may be a mount point.
+/// Removes the contents of `dir` but not the directory itself, which may be a mount point.
 pub fn clear_dir(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();

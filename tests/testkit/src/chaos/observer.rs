@@ -1,4 +1,4 @@
-//! Writes down what the clients of a process send and hear, and knows where their locks are.
+//! Records the requests and responses of a client process and tracks the phases of its locks.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -14,19 +14,19 @@ use tokio::time::sleep;
 use super::phase::Phase;
 use crate::history::Journal;
 
-/// An own lease counts as running out from this long before its end.
+/// A grant with its own lease enters the expiring phase this long before the lease expires.
 const EXPIRY_LEAD_TIME: Duration = Duration::from_millis(30);
-/// Acquires without answer that are kept in mind, to aim by.
+/// Maximum number of pending acquires tracked for phase detection.
 const PENDING_ACQUIRES_MAX: usize = 10_000;
 
-/// To the driver. One that is gone does not listen, and this process is about to be ended then.
+/// Writes a line to the driver. Errors are ignored: if the driver is gone, this process is about to be killed.
 pub(super) fn send_to_driver(line: &str) {
     let mut stdout = std::io::stdout().lock();
     let _ = writeln!(stdout, "{line}");
     let _ = stdout.flush();
 }
 
-/// Where the locks of this process are.
+/// Tracks the phases of this process's locks.
 #[derive(Debug, Default)]
 pub(super) struct PhaseTracker {
     record_grant: AtomicU64,
@@ -36,18 +36,18 @@ pub(super) struct PhaseTracker {
 #[derive(Debug, Default)]
 struct PhaseTrackerState {
     watched_phase: Option<Phase>,
-    /// Leases of their own that nobody renewed or released yet, by the number of the grant.
+    /// Lease id and tokens of each grant that has its own lease and has not been renewed or released, keyed by grant
+    /// id.
     expiring_leases: HashMap<u64, (String, Vec<u64>)>,
     last_grant_id: u64,
 }
 
 impl PhaseTracker {
-    /// Grants so far.
     pub(super) fn grant_count(&self) -> u64 {
         self.record_grant.load(Ordering::Relaxed)
     }
 
-    /// Asks for a word at the next moment when a lock comes into that phase.
+    /// Notifies the driver the next time a lock enters `phase`.
     pub(super) fn watch_phase(&self, phase: Phase) {
         self.with_state(|state| state.watched_phase = Some(phase));
     }
@@ -62,7 +62,7 @@ impl PhaseTracker {
         }
     }
 
-    /// Somebody looks after this lease or these tokens: it does not just run out.
+    /// Stops tracking the expiry of grants that match `lease` or `tokens`, because they were renewed or released.
     fn cancel_expiry(&self, lease: &str, tokens: &[u64]) {
         self.with_state(|state| {
             state
@@ -71,7 +71,7 @@ impl PhaseTracker {
         });
     }
 
-    /// `ttl_ms` where the grant has a lease of its own.
+    /// Records a grant. `ttl_ms` is set if the grant has its own lease.
     fn record_grant(self: &Arc<Self>, granted: &v1::Granted, ttl_ms: Option<u64>) {
         self.record_grant.fetch_add(1, Ordering::Relaxed);
         self.enter_phase(Phase::Granted);
@@ -92,12 +92,12 @@ impl PhaseTracker {
     }
 }
 
-/// Records what one worker's client sends and hears.
+/// Records one worker's requests and responses in the journal.
 #[derive(Debug)]
 pub(super) struct JournalObserver {
     worker: u32,
     next_request_number: AtomicU64,
-    /// Unanswered acquires that ask for a lease of their own, with its ttl.
+    /// TTLs of pending acquires that request their own lease, keyed by request number.
     pending_ttls: Mutex<HashMap<u64, u64>>,
     journal: Journal,
     tracker: Arc<PhaseTracker>,

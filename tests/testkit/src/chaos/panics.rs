@@ -1,14 +1,15 @@
-//! Panics in what nodes and clients wrote: each is a bug, but for those of others' code that the node contained, and
-//! said so.
+//! Scans node and client logs for panics. Every panic is a bug, except for known panics in dependencies that the node
+//! handled and logged.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::Result;
 
-/// Where others' code panics, and what a node says that contained it: sled's on a checkpoint that a power cut or a
-/// fault damaged, or whose disk is gone, and the checkpoint is built anew or the node stops; openraft's when two tasks
-/// ask at once why a node stops.
+/// Known panic locations in dependencies, each with the log messages that show that the node handled the panic.
+///
+/// sled panics if a power cut or another fault corrupted the checkpoint, or if its disk is gone. The node then rebuilds
+/// the checkpoint or stops. openraft panics if two tasks concurrently query why a node is stopping.
 const HANDLED_PANICS: [(&str, &[&str]); 2] = [
     (
         "/sled-0.34",
@@ -16,12 +17,12 @@ const HANDLED_PANICS: [(&str, &[&str]); 2] = [
     ),
     ("/src/raft/raft_inner.rs", &["stopping this node", "stopped", "no longer accepts entries"]),
 ];
-/// What a process may say first that a log goes on with.
+/// Log messages that mark the start of a new process.
 const STARTUP_MESSAGES: [&str; 2] = ["connections are not encrypted", "node started"];
-/// What is kept of one log.
+/// Maximum number of panics reported per log file.
 const PANICS_PER_LOG_MAX: usize = 3;
 
-/// The panics in the logs of a folder that nothing contained.
+/// Returns the unhandled panics in the log files in `dir`.
 pub(super) fn find_unhandled_panics(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -45,8 +46,8 @@ fn unhandled_panics(text: &str) -> impl Iterator<Item = &str> {
         .map(|index| text.lines().nth(index).unwrap_or_default())
 }
 
-/// Whether the node said so before its log ends or its next process begins, or said nothing more at all: then a fault
-/// ended it.
+/// Returns whether a known panic was handled before the log ends or the next process starts. A panic with no further
+/// log messages also counts as handled, because a fault killed the process.
 fn is_handled(panic: &str, after: &[&str]) -> bool {
     let Some((_, messages)) = HANDLED_PANICS.iter().find(|(location, _)| panic.contains(location)) else {
         return false;
@@ -59,7 +60,7 @@ fn is_handled(panic: &str, after: &[&str]) -> bool {
         if STARTUP_MESSAGES.iter().any(|message| line.contains(message)) {
             return silent;
         }
-        // Words of the log, not of the panic.
+        // Only log messages count, not the panic's own output.
         silent &= !(line.contains(" INFO ") || line.contains(" WARN ") || line.contains(" ERROR "));
     }
     silent

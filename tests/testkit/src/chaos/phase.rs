@@ -1,4 +1,4 @@
-//! What a lock goes through, and when the clients of a run were in it.
+//! The phases of a lock's lifecycle, and when the clients of a run were in each.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,27 +8,25 @@ use serde::{Deserialize, Serialize};
 use crate::clock::Moment;
 use crate::history::{Call, Record, Response};
 
-/// Where a lock is in its life.
+/// A phase of a lock's lifecycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
-    /// Somebody queues for it.
+    /// A client is queued for the lock.
     Waiting,
-    /// Somebody was told that it is theirs.
+    /// A client has received the grant.
     Granted,
-    /// A renewal is on its way.
+    /// A renewal is in flight.
     Renewing,
-    /// A lease that nobody renews or releases runs out.
+    /// The lease is expiring because it was neither renewed nor released.
     Expiring,
-    /// A release, a cancel or the end of a session is on its way.
+    /// A request to release, cancel or close a session is in flight.
     Releasing,
 }
 
 impl Phase {
-    /// All of them.
     pub const ALL: [Self; 5] = [Self::Waiting, Self::Granted, Self::Renewing, Self::Expiring, Self::Releasing];
 
-    /// Its name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -40,7 +38,6 @@ impl Phase {
         }
     }
 
-    /// The phase of that name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|phase| phase.name() == name)
@@ -53,16 +50,16 @@ impl fmt::Display for Phase {
     }
 }
 
-/// What was never answered counts as under way for so long.
+/// How long a request without a response is considered to be in flight.
 const ASSUMED_IN_FLIGHT_MS: u64 = 5_000;
-/// A lease is about to run out for so long …
+/// The expiring phase starts this long before the lease expires.
 const BEFORE_EXPIRY_MS: u64 = 100;
-/// … and the cluster busy with its end for so long.
+/// The expiring phase ends this long after the lease expires, while the cluster processes the expiry.
 const AFTER_EXPIRY_MS: u64 = 250;
-/// No phase of one call is taken for longer than this.
+/// Phase intervals are truncated to this length.
 const INTERVAL_MS_MAX: u64 = 10_000;
 
-/// A worker was in a phase from one moment until another.
+/// An interval during which a worker was in a phase.
 #[derive(Debug, Clone, Copy)]
 struct PhaseInterval {
     from: Moment,
@@ -70,12 +67,11 @@ struct PhaseInterval {
     worker: u32,
 }
 
-/// When the clients of a run were in which phase.
+/// The intervals during which the clients of a run were in each phase.
 #[derive(Debug, Default)]
 pub struct PhaseTimeline(BTreeMap<Phase, Vec<PhaseInterval>>);
 
 impl PhaseTimeline {
-    /// From what they recorded.
     #[must_use]
     pub fn from_records(records: &[Record]) -> Self {
         let mut timeline = Self::default();
@@ -124,7 +120,7 @@ impl PhaseTimeline {
         self.0.entry(phase).or_default().push(PhaseInterval { from, until, worker });
     }
 
-    /// Whether one of the workers that `counts` was in that phase between two moments.
+    /// Returns whether any worker selected by `is_included` was in `phase` between `from` and `until`.
     #[must_use]
     pub fn was_in_phase(&self, phase: Phase, from: Moment, until: Moment, is_included: impl Fn(u32) -> bool) -> bool {
         let Some(intervals) = self.0.get(&phase) else { return false };
@@ -137,11 +133,11 @@ impl PhaseTimeline {
     }
 }
 
-/// How leases and grants end, by what the clients did.
+/// End times of grants and leases, derived from the clients' calls.
 struct GrantEndTimes<'a> {
-    /// The first call that gives a token up.
+    /// When the first release of each token was sent.
     released_at: BTreeMap<u64, Moment>,
-    /// When a lease runs out that is not renewed again.
+    /// When each lease expires after its last renewal.
     lease_expiries: BTreeMap<&'a str, Moment>,
 }
 

@@ -1,4 +1,4 @@
-//! What is done to whom and when: all of it follows from the seed and from the cells that were not hit yet.
+//! Fault plans. A plan is fully determined by the seed and the coverage so far.
 
 use std::time::Duration;
 
@@ -11,54 +11,52 @@ use super::coverage::{Coverage, CoverageCell};
 use super::fault::{ChaosFault, FaultScope, VictimRole};
 use super::phase::Phase;
 
-/// One fault of a run.
+/// One planned fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultStep {
-    /// When, counted from the first grant of the run.
+    /// Start time, relative to the first grant of the run.
     pub at_ms: u64,
-    /// What.
     pub fault: ChaosFault,
-    /// To whom.
+    /// The role of the victim.
     pub role: VictimRole,
-    /// It is injected when a lock comes into this phase, or a little later if none does.
+    /// The fault is injected when a lock enters this phase, or after a short timeout if none does.
     pub phase: Phase,
-    /// How long it lasts.
     pub duration_ms: u64,
-    /// What else it needs to know follows from this.
+    /// Seed for the fault's remaining random parameters.
     pub seed: u64,
 }
 
-/// The faults of a run.
+/// The fault schedule of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultPlan {
-    /// In the order of their times.
+    /// Sorted by start time.
     pub steps: Vec<FaultStep>,
-    /// When the last one is over and healing begins.
+    /// Length of the fault injection period, after which the cluster is left to recover.
     pub duration_ms: u64,
-    /// The cluster begins at the first format level.
+    /// Whether the cluster starts at the first format level.
     pub start_at_first_level: bool,
-    /// Snapshots are taken often and the log behind them is thrown away, so that nodes are brought up by snapshots.
+    /// Whether nodes snapshot often and purge their logs, so that lagging nodes must catch up from a snapshot.
     pub small_logs: bool,
 }
 
-/// From one fault to the next while they come alone.
+/// Pause between faults in the sequential part of a run.
 const FAULT_GAP_MS: u64 = 700;
-/// Faults that overlap begin this long after one another.
+/// Range of the delay between the starts of overlapping faults.
 const OVERLAP_OFFSET_MS: (u64, u64) = (250, 1_500);
-/// Of all runs without demands, one in so many throws its logs away.
+/// One in this many generated plans sets `small_logs`.
 const SMALL_LOGS_ONE_IN: u32 = 5;
-/// Share of a run in which faults come alone; then they overlap.
+/// Fraction of a run in which faults are sequential. In the remainder they overlap.
 const SEQUENTIAL_SHARE: f64 = 0.5;
 
 impl FaultPlan {
-    /// No fault at all, for so long.
+    /// Returns a plan of the given duration with no faults.
     #[must_use]
     pub fn empty(duration: Duration) -> Self {
         let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Self { steps: Vec::new(), duration_ms, start_at_first_level: false, small_logs: false }
     }
 
-    /// Draws the faults among those that `can` be brought, for so long.
+    /// Generates a plan of the given duration from the faults that `is_allowed` accepts.
     #[must_use]
     pub fn generate(
         seed: u64,
@@ -95,7 +93,7 @@ impl FaultPlan {
                 seed: random.random(),
             };
             plan.start_at_first_level |= step.fault == ChaosFault::LevelRaise;
-            // What is aimed at is most likely hit, and so is much of the rest of its row.
+            // Assume that the planned cell will be hit, as will the other phases unless the fault is instantaneous.
             for phase in Phase::ALL {
                 if phase == cell.phase || !cell.fault.is_instantaneous() {
                     planned.record_hit(CoverageCell { phase, ..cell });
@@ -114,12 +112,13 @@ impl FaultPlan {
     }
 }
 
-/// A level can be raised once, and before that the workload can do little: so that comes first or not at all.
+/// Allows a level raise only as the first step: it can happen only once, and the workload is limited until then.
 fn can_append(plan: &FaultPlan, fault: ChaosFault) -> bool {
     fault != ChaosFault::LevelRaise || plan.steps.is_empty()
 }
 
-/// What can come first only would hardly ever come: every other run begins with it while it was never hit.
+/// Starts half of all plans with a level raise while any of its cells is uncovered. It is only valid as the first step,
+/// so it would otherwise rarely be chosen.
 fn choose_initial_level_raise(
     random: &mut StdRng,
     planned: &Coverage,
@@ -133,7 +132,7 @@ fn choose_initial_level_raise(
     missing.choose(random).copied()
 }
 
-/// Among the cells that were hit least often.
+/// Chooses randomly among the allowed cells with the fewest hits.
 fn choose_least_hit_cell(
     random: &mut StdRng,
     planned: &Coverage,
@@ -145,7 +144,8 @@ fn choose_least_hit_cell(
     candidates.choose(random).copied()
 }
 
-/// Shortest and longest time that a fault lasts, in ms: wide enough to matter, short enough for many of them.
+/// Returns the minimum and maximum duration of a fault: long enough to have an effect, short enough to fit many faults
+/// into a run.
 fn duration_range_ms(fault: ChaosFault) -> (u64, u64) {
     match fault {
         ChaosFault::PauseShort => (200, 800),

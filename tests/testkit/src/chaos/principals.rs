@@ -1,4 +1,4 @@
-//! Clients that need a token: one of them is revoked in the middle of a run, and let in again.
+//! Access tokens for the client processes. One client's token is revoked in the middle of a run and then replaced.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use tokio::time::sleep;
 use super::target::{NodeSpec, Target};
 use crate::access_changes::{change_access_with_retry, grant_access_change};
 
-/// Who is revoked.
+/// Number of the client whose access is revoked.
 const REVOKED_CLIENT: u32 = 1;
-/// After so long it is let in again.
+/// Time until the revoked client regains access.
 const REVOCATION_DURATION: Duration = Duration::from_millis(1_500);
 
-/// The client processes of a run, as its cluster knows them.
+/// The principals of a run's client processes.
 #[derive(Debug)]
 pub(super) struct ClientPrincipals {
     operator_options: ClientOptions,
@@ -26,7 +26,7 @@ pub(super) struct ClientPrincipals {
     clients: u32,
 }
 
-/// Writes the secret of a new cluster and its public half into a folder. Returns the file of the secret.
+/// Writes a new cluster secret and its CA certificate to `dir`. Returns the path of the secret.
 pub fn write_secret(dir: &Path) -> Result<PathBuf> {
     fs::create_dir_all(dir)?;
     let secret = ClusterSecret::generate().map_err(Error::msg)?;
@@ -36,7 +36,6 @@ pub fn write_secret(dir: &Path) -> Result<PathBuf> {
     Ok(file)
 }
 
-/// The file with the public half of the secret.
 fn ca_file(dir: &Path) -> PathBuf {
     dir.join("ca.pem")
 }
@@ -49,14 +48,14 @@ fn principal_name(client: u32) -> String {
     format!("client-{client}")
 }
 
-/// What a client process is told.
+/// Returns the command-line arguments that a client process needs to authenticate.
 pub(super) fn client_auth_args(dir: &Path, client: u32) -> Vec<String> {
     let (authority, token) = (ca_file(dir), token_file(dir, client));
     vec!["--authority".into(), authority.display().to_string(), "--token".into(), token.display().to_string()]
 }
 
 impl ClientPrincipals {
-    /// Lets all clients in, and nobody else.
+    /// Grants access to every client, then makes the cluster require access tokens.
     pub(super) async fn provision(target: &dyn Target, nodes: &[NodeSpec], dir: &Path, clients: u32) -> Result<Self> {
         let endpoints = nodes.iter().map(NodeSpec::client_address);
         let operator_options = ClientOptions { dialer: target.dialer(), ..ClientOptions::new(endpoints) };
@@ -78,7 +77,7 @@ impl ClientPrincipals {
         Ok(fs::write(token_file(&self.dir, client), token.text())?)
     }
 
-    /// Revokes one of them after this time.
+    /// Revokes one client's access after the given delay, and restores it `REVOCATION_DURATION` later.
     pub(super) async fn revoke_and_regrant(&self, after: Duration) -> Result<()> {
         sleep(after).await;
         self.apply_change(AccessChange::Revoke(RevokeAccess { name: principal_name(REVOKED_CLIENT) })).await?;

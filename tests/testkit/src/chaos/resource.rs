@@ -1,9 +1,10 @@
-//! Resources that the clients of a run change under its locks (C10), kept by nobody: all processes append to one file
-//! what they ask, and what an access came to follows from what stands before it. So no process can stop another one
-//! there, and one that is killed leaves nothing half done.
+//! Resources that the clients of a run modify while holding locks (C10).
 //!
-//! Each lock has two: one with the guard of C10, and one that takes everything and shows that updates get lost where
-//! the guard is missing.
+//! There is no server. All processes append their accesses to one file, and the result of an access is determined by
+//! the preceding lines. A process therefore cannot block another one, and a killed process leaves no partial update.
+//!
+//! Each lock has two resources. One checks fencing tokens as C10 requires. The other accepts every write, to show that
+//! updates are lost without that check.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,13 +17,13 @@ use crate::workload::{ExternalResources, ResourceVersions};
 
 const FILE_NAME: &str = "resources";
 
-/// Where the accesses of a run are written down.
+/// Returns the path of a run's resource access log.
 #[must_use]
 pub fn log_path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
-/// The resources, as one process reaches them.
+/// One process's handle to the shared resources.
 #[derive(Debug)]
 pub struct SharedResources(Mutex<ResourceLog>);
 
@@ -34,7 +35,7 @@ struct ResourceLog {
 }
 
 impl SharedResources {
-    /// Opens the file, or makes it.
+    /// Opens the access log, creating it if necessary.
     pub fn open(path: &Path) -> io::Result<Self> {
         let writer = File::options().create(true).append(true).open(path)?;
         let reader = File::open(path)?;
@@ -42,7 +43,7 @@ impl SharedResources {
     }
 
     fn with_log<T>(&self, f: impl FnOnce(&mut ResourceLog) -> io::Result<T>) -> T {
-        // As with the history: one with a hole is worth nothing.
+        // Panic on I/O errors: like the history, an incomplete log is useless.
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)).expect("the resources can be reached")
     }
 }
@@ -51,7 +52,7 @@ impl ExternalResources for SharedResources {
     fn read(&self, worker: u32, lock: &str, token: u64) -> ResourceVersions {
         self.with_log(|log| {
             log.append_line(&format!("R {lock} {token} {worker}\n"))?;
-            // Ours is the last one of this worker.
+            // After catching up, this worker's latest read is the one just appended.
             log.catch_up()?;
             Ok(log.replay.last_reads.get(&worker).copied().unwrap_or_default())
         })
@@ -64,7 +65,7 @@ impl ExternalResources for SharedResources {
 }
 
 impl ResourceLog {
-    /// In one write, so that nobody's comes in between.
+    /// Appends the line in a single write, so that it cannot interleave with writes from other processes.
     fn append_line(&mut self, line: &str) -> io::Result<()> {
         self.writer.write_all(line.as_bytes())
     }
@@ -77,21 +78,21 @@ impl ResourceLog {
     }
 }
 
-/// What became of a lock's resources.
+/// The state of a lock's two resources.
 #[derive(Debug, Clone)]
 pub struct ResourcePair {
-    /// With the guard.
+    /// Checks fencing tokens.
     pub guarded: Resource,
-    /// Without it.
+    /// Accepts every write.
     pub unguarded: Resource,
 }
 
-/// All accesses so far, done one after another.
+/// The state obtained by applying all accesses in log order.
 #[derive(Debug, Default)]
 struct ResourceReplay {
     partial_line: String,
     pairs: BTreeMap<String, ResourcePair>,
-    /// What each worker read last.
+    /// The result of each worker's latest read.
     last_reads: BTreeMap<u32, ResourceVersions>,
 }
 
@@ -101,7 +102,7 @@ impl ResourceReplay {
         let complete_len = self.partial_line.rfind('\n').map_or(0, |end| end + 1);
         let lines: String = self.partial_line.drain(..complete_len).collect();
         for line in lines.lines() {
-            // Whatever is no line of ours was never asked.
+            // Malformed lines are ignored.
             let _ = self.apply_line(line);
         }
     }
@@ -129,7 +130,7 @@ impl ResourceReplay {
     }
 }
 
-/// What became of all of them. None: nobody came to any.
+/// Returns the final state of all resources, keyed by lock name. The map is empty if no resource was accessed.
 pub fn replay_log(path: &Path) -> io::Result<BTreeMap<String, ResourcePair>> {
     let mut replay = ResourceReplay::default();
     if path.exists() {
@@ -153,7 +154,7 @@ mod tests {
         assert_eq!(second, ResourceVersions { fenced: Some(1), unfenced: 1 });
         assert_eq!(other.read(3, "b", 9), ResourceVersions { fenced: Some(0), unfenced: 0 }, "another lock");
         other.write("a", 8, second);
-        // The first one was away, and wakes up.
+        // The first client resumes after a pause and writes with its stale token.
         one.write("a", 7, first);
         assert_eq!(one.read(1, "a", 7), ResourceVersions { fenced: None, unfenced: 3 });
         let pairs = replay_log(&path).unwrap();

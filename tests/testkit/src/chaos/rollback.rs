@@ -1,7 +1,7 @@
-//! After the verdict, older copies of data folders are put back, on all nodes and on one.
+//! After a run is verified, rolls data directories back to older copies, first on all nodes and then on one.
 //!
-//! What was granted since the copy can be granted again: nobody can prevent that. But tokens have to rise all the same,
-//! and once all nodes are back, they have to agree and serve.
+//! Locks granted since the copy was made can be granted again, which is unavoidable. Fencing tokens must still
+//! increase, and once all nodes are back, they must converge and serve requests.
 
 use std::time::Duration;
 
@@ -15,19 +15,19 @@ use super::target::agreed_leader_and_term;
 use super::testbed::Testbed;
 use crate::token_audit::{TokenAudit, acquire_token};
 
-/// How long the nodes may take to serve, and to come to agree.
+/// How long the nodes may take to serve requests or to converge.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long they have for an orderly end.
+/// How long a graceful shutdown may take.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Locks that are taken each time.
 const GRANTS_PER_CHECK: u64 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Beside the data of a node.
+/// Suffix of the directory that holds the copy of a node's data.
 const BACKUP_SUFFIX: &str = "older";
 
-/// Puts them back, and returns what went wrong. The nodes are down before and after.
+/// Runs the scenario and returns the violations. The nodes must be stopped beforehand and are stopped afterwards.
 ///
-/// If wall clocks were ahead before, so are the tokens, and nobody can tell which of them were given out.
+/// Token order is checked only if `wall_clocks_were_correct`. If the clocks were ahead, so are the tokens, and it is
+/// impossible to determine which ones were issued.
 pub(super) async fn run_rollback_scenario(
     testbed: &mut Testbed,
     wall_clocks_were_correct: bool,
@@ -41,7 +41,7 @@ pub(super) async fn run_rollback_scenario(
     };
     scenario.start_nodes(&[1, 2, 3]).await?;
     scenario.check_convergence().await?;
-    // A run may have begun at the first level.
+    // The run may have started at the first format level.
     scenario.testbed.target.raise_level(&scenario.testbed.node_specs()).await?;
     scenario.check_grants("before the copies").await?;
 
@@ -54,7 +54,7 @@ pub(super) async fn run_rollback_scenario(
     scenario.start_nodes(&[1, 2, 3]).await?;
     scenario.check_grants("with older copies on all nodes").await?;
 
-    // Node 1 was away while node 3 had what is lost, and only node 2 still knows it.
+    // Node 1 misses some entries and node 3 then loses them in a rollback, so that only node 2 has them.
     scenario.stop_nodes(&[1, 2, 3]).await?;
     scenario.back_up_data_dirs()?;
     scenario.start_nodes(&[2, 3]).await?;
@@ -108,7 +108,7 @@ impl DataRollbackScenario<'_> {
         Ok(std::fs::remove_dir_all(node.sibling_dir(BACKUP_SUFFIX))?)
     }
 
-    /// As a service manager does.
+    /// Restarts nodes that have exited, as a service manager would.
     fn restart_exited_nodes(&mut self) -> Result<()> {
         for id in 1..=3 {
             if self.testbed.node(id).try_wait()?.is_some() {
@@ -118,7 +118,7 @@ impl DataRollbackScenario<'_> {
         Ok(())
     }
 
-    /// Takes some locks.
+    /// Acquires several locks and checks that their tokens increase.
     async fn check_grants(&mut self, stage: &str) -> Result<()> {
         let mut options =
             ClientOptions::new(self.testbed.node_specs().iter().map(super::target::NodeSpec::client_address));
@@ -139,7 +139,7 @@ impl DataRollbackScenario<'_> {
         Ok(())
     }
 
-    /// All nodes come to the same.
+    /// Waits for all nodes to converge, and records a violation on timeout.
     async fn check_convergence(&mut self) -> Result<()> {
         let deadline = self.testbed.contention_monitor.deadline(RECOVERY_TIMEOUT);
         while agreed_leader_and_term(&*self.testbed.target, &self.testbed.node_specs(), 0).await.is_none() {

@@ -1,4 +1,4 @@
-//! One run, from a seed to a verdict.
+//! One chaos run, from seed to verdict.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,62 +26,57 @@ use crate::checker::Invariant;
 use crate::clock::Moment;
 use crate::disk;
 
-/// Nodes of every run.
 const NODES: u64 = 3;
-/// Far beyond the drift bound: leases end a fifth too early.
+/// Far beyond the drift bound: leases expire 20% early.
 const BEYOND_DRIFT_PPM: i64 = 250_000;
-/// Disks of runs of minutes, and what a minute more takes.
+/// Base size of a node's disk. `DISK_BYTES_PER_MINUTE` is added for each minute of the run.
 const DISK_BYTES_BASE: u64 = 192 << 20;
 const DISK_BYTES_PER_MINUTE: u64 = 64 << 20;
 
-/// What a run is to be.
 #[derive(Debug, Clone)]
 pub struct RunOptions {
-    /// Everything follows from it.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// How long faults are brought.
+    /// How long to inject faults.
     pub duration: Duration,
-    /// Where everything is written; made, and emptied at the end of a clean run.
+    /// Output directory, created if necessary. After a clean run, only the reports are kept.
     pub dir: PathBuf,
-    /// Cells hit by others are not aimed at.
+    /// Coverage of earlier runs. The plan prefers uncovered cells.
     pub coverage: Coverage,
-    /// Carried out instead of a drawn one.
+    /// A plan to execute instead of generating one.
     pub plan: Option<FaultPlan>,
-    /// Only these faults.
+    /// If not empty, only these faults are injected.
     pub fault_filter: Vec<ChaosFault>,
-    /// All clocks run far too fast, and nothing else is done: C4 must break.
+    /// Runs all clocks far too fast and injects no other fault. The run passes only if C4 is violated.
     pub beyond_drift: bool,
-    /// Something must break, whatever it is.
+    /// The run passes only if some violation is found.
     pub expect_violation: bool,
-    /// More words of the nodes' environment.
+    /// Extra environment variables for the nodes.
     pub environment: Vec<(String, String)>,
-    /// Client processes.
+    /// Number of client processes.
     pub clients: u32,
-    /// Workers of each.
+    /// Number of workers per client process.
     pub workers: u32,
-    /// Locks that all compete for.
+    /// Number of contended locks.
     pub locks: u32,
-    /// What clients do.
     pub workload: WorkloadKind,
-    /// The folder is kept after a clean run too.
+    /// Whether to keep all output even after a clean run.
     pub keep_output: bool,
-    /// The command that repeats it.
+    /// The command line that reproduces the run.
     pub repro_command: String,
 }
 
-/// What came of it.
+/// The result of a chaos run.
 #[derive(Debug)]
 pub struct ChaosOutcome {
-    /// In numbers.
     pub report: RunReport,
-    /// Cells that it hit.
+    /// The cells that this run hit.
     pub coverage: Coverage,
-    /// Whether everything held; or did not, where that was to be shown.
+    /// Whether the run was clean or, if a violation was expected, found one.
     pub matches_expectation: bool,
 }
 
-/// Makes the run. The process must be in the hub where there are namespaces. A run that is interrupted removes what it
-/// made.
+/// Performs a run. If namespaces are used, the process must be in the hub. An interrupted run cleans up after itself.
 pub async fn run(target: Arc<dyn Target>, capabilities: Capabilities, options: &RunOptions) -> Result<ChaosOutcome> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
@@ -170,7 +165,6 @@ async fn run_to_completion(
     Ok(ChaosOutcome { report, coverage, matches_expectation })
 }
 
-/// All that a report is made of.
 pub(super) struct ReportInput<'a> {
     pub(super) target_name: String,
     pub(super) cpu_contention: ContentionStats,
@@ -183,21 +177,21 @@ pub(super) struct ReportInput<'a> {
     pub(super) phases: &'a PhaseTimeline,
 }
 
-/// Finds out what can be done, says what cannot, and draws the plan.
+/// Determines the supported faults, reports the unsupported ones and generates the plan.
 fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, options: &RunOptions) -> Result<FaultPlan> {
     target.capabilities().into_iter().for_each(|capability| capabilities.add(capability));
     if disk::check_available().is_ok() {
         capabilities.add(Capability::PowerCuts);
     }
     if options.workload == WorkloadKind::Compete {
-        // The same faults for all that are to be compared.
+        // Targets that are compared must face the same faults.
         Capability::ALL
             .into_iter()
             .filter(|capability| capability.is_target_specific())
             .for_each(|capability| capabilities.remove(capability));
     }
     if options.workload == WorkloadKind::Tokens {
-        // No older level knows tokens.
+        // Older format levels do not support access tokens.
         capabilities.remove(Capability::FormatLevels);
     }
     capabilities.report_unsupported()?;
@@ -216,7 +210,7 @@ fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, optio
     Ok(plan)
 }
 
-/// Writes the reports; keeps the evidence of what went wrong, throws away that of what did not.
+/// Writes the reports. The other artifacts are kept only if the outcome was unexpected or `keep_output` is set.
 fn write_reports(
     options: &RunOptions,
     plan: &FaultPlan,
@@ -239,7 +233,7 @@ fn write_reports(
     Ok(())
 }
 
-/// All but the reports.
+/// Removes everything in `dir` except the reports.
 fn remove_artifacts(dir: &Path) -> Result<()> {
     const REPORT_FILES: [&str; 4] = ["report.json", "plan.json", "verdict.txt", "output.txt"];
     for entry in fs::read_dir(dir)? {

@@ -1,4 +1,4 @@
-//! The lock service under test. Other services can be tested with the same faults.
+//! The system under test. The `Target` trait allows other lock services to be tested under the same faults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,34 +19,29 @@ use crate::checker::FinalNodeState;
 use crate::cluster::{StatusClient, dialer_from_secret, free_port};
 use crate::dump::NodeLog;
 
-/// An answer that takes time.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Where one node lives.
+/// A node's addresses and directories.
 #[derive(Debug, Clone)]
 pub struct NodeSpec {
-    /// Its id, from 1.
+    /// The node id, starting at 1.
     pub id: u64,
-    /// The address of its host.
+    /// The IP address of the node's host.
     pub address: String,
-    /// By what others know its host: a name, or the address.
+    /// The name that other hosts connect to: a DNS name or the IP address.
     pub hostname: String,
-    /// Where clients connect.
     pub client_port: u16,
-    /// Where peers connect.
     pub peer_port: u16,
-    /// Where HTTP is served.
     pub http_port: u16,
-    /// Its data.
     pub data_dir: PathBuf,
-    /// `id=address:port` of all nodes, for peers.
+    /// Comma-separated `id=address:port` peer addresses of all nodes.
     pub peers: String,
-    /// The run's folder, for files that a target wants to make.
+    /// The run's output directory, in which a target may create files.
     pub run_dir: PathBuf,
 }
 
 impl NodeSpec {
-    /// Places on loopback, with everything in this folder.
+    /// Creates specs for `nodes` nodes on loopback, with all files under `run_dir`.
     pub fn on_loopback(run_dir: &Path, nodes: u64) -> Result<Vec<Self>> {
         let spec = |id| {
             let data_dir = run_dir.join(format!("node-{id}"));
@@ -68,7 +63,7 @@ impl NodeSpec {
         Ok(specs)
     }
 
-    /// Tells each of them where the peers of all are.
+    /// Sets `peers` in every spec to the peer addresses of all nodes.
     pub(super) fn assign_peers(specs: &mut [Self]) {
         let peer = |spec: &Self| format!("{}={}:{}", spec.id, spec.hostname, spec.peer_port);
         let peers = specs.iter().map(peer).collect::<Vec<_>>().join(",");
@@ -77,42 +72,40 @@ impl NodeSpec {
         }
     }
 
-    /// `address:port` for clients.
+    /// Returns the `address:port` that clients connect to.
     #[must_use]
     pub fn client_address(&self) -> String {
         format!("{}:{}", self.address, self.client_port)
     }
 }
 
-/// What a node says of itself and of its cluster.
+/// The status that a node reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// The term that it knows.
     pub term: u64,
-    /// The node that leads, if it knows one.
+    /// The leader according to this node, if any.
     pub leader: Option<u64>,
-    /// The last entry of the log that it has applied.
+    /// Index of the last applied log entry.
     pub applied: u64,
 }
 
-/// How much of its log a node keeps.
+/// How much of its Raft log a node retains.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogRetention {
-    /// As much as by default.
+    /// The target's default.
     #[default]
     Default,
-    /// All of it, so that it can be judged from its first entry on.
+    /// Retains the whole log, so that it can be checked from the first entry.
     Full,
-    /// Very little, behind frequent snapshots.
+    /// Takes frequent snapshots and retains very few entries.
     Short,
 }
 
-/// The times of elections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ElectionTiming {
-    /// Between two heartbeats.
+    /// Interval between heartbeats.
     pub heartbeat_ms: u64,
-    /// Least and longest wait for a heartbeat before an election. A target with one such time takes the least.
+    /// Minimum and maximum election timeout. A target with a single timeout setting uses the minimum.
     pub election_ms: (u64, u64),
 }
 
@@ -123,63 +116,61 @@ impl fmt::Display for ElectionTiming {
     }
 }
 
-/// How a node is started.
 #[derive(Debug, Clone, Default)]
 pub struct StartOptions {
-    /// It supports format levels up to this one only.
+    /// The highest format level that the node supports.
     pub level_max: Option<u32>,
-    /// A file that says how its clock goes, where the target reads one.
+    /// The file that controls the node's test clock, if the target has one.
     pub clock_file: Option<PathBuf>,
-    /// How much of its log it keeps.
     pub log_retention: LogRetention,
-    /// Its times, where they are not the default ones.
+    /// Overrides the target's default timing.
     pub timing: Option<ElectionTiming>,
-    /// It joins a formed cluster, which a target may have to be told.
+    /// Whether the node joins an existing cluster. Some targets need a flag for this.
     pub join_existing: bool,
 }
 
-/// What there is to test.
+/// The available targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum TargetName {
-    /// Leasehold itself.
+    /// Leasehold.
     Leasehold,
-    /// etcd, as this machine has it, for comparison.
+    /// The locally installed etcd, for comparison.
     Etcd,
 }
 
-/// A lock service of several nodes.
+/// A clustered lock service under test.
 pub trait Target: fmt::Debug + Send + Sync {
-    /// Its name, as client processes are told it.
+    /// Returns the identifier that is passed to client processes.
     fn name(&self) -> &'static str;
-    /// Its name for people.
     fn display_name(&self) -> String;
-    /// Things that faults need and this target has.
+    /// Returns the fault injection capabilities that this target provides.
     fn capabilities(&self) -> Vec<Capability>;
-    /// Program and arguments of a node.
+    /// Returns the command line that starts a node.
     fn node_command(&self, spec: &NodeSpec, options: &StartOptions) -> Result<Vec<String>>;
-    /// How clients open connections to its nodes.
+    /// Returns the dialer that clients use to connect to the nodes.
     fn dialer(&self) -> Dialer {
         Dialer::tcp()
     }
-    /// What a node says; None when it does not answer.
+    /// Returns the node's status, or `None` if it does not respond.
     fn status<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, Option<NodeStatus>>;
-    /// Whether a node that was started with an empty folder has its place among the others again.
+    /// Returns whether a node that was started with an empty data directory has rejoined the cluster.
     fn has_joined<'a>(&'a self, _node: &'a NodeSpec) -> BoxFuture<'a, bool> {
         Box::pin(async { false })
     }
-    /// What an operator does before this node is started again with an empty folder. `others` run.
+    /// Performs the operator steps required before a node is restarted with an empty data directory. `others` must be
+    /// running.
     fn prepare_rejoin<'a>(&'a self, _node: &'a NodeSpec, _others: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }
-    /// Whether any one of these nodes can be lost without an end of the service.
+    /// Returns whether the cluster would remain available if any one node failed.
     fn tolerates_node_failure<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, bool>;
-    /// Raises what the nodes may write, once all of them can.
+    /// Raises the cluster's format level. All nodes must support the new level.
     fn raise_level<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>>;
-    /// Whether a node that was told to end has ended as it should.
+    /// Returns whether `status` indicates a graceful shutdown after SIGTERM.
     fn is_clean_exit(&self, status: ExitStatus) -> bool {
         status.success()
     }
-    /// How the running nodes end up, by their own words; without what their logs will tell.
+    /// Returns the final state that each running node reports. Fields that are derived from the logs are left unset.
     fn final_states<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, BTreeMap<u64, FinalNodeState>> {
         Box::pin(async move {
             let mut states = BTreeMap::new();
@@ -190,12 +181,12 @@ pub trait Target: fmt::Debug + Send + Sync {
             states
         })
     }
-    /// What the logs of the stopped nodes say; empty for a target whose logs cannot be read.
+    /// Reads the Raft logs of the stopped nodes. The result is empty for a target whose logs cannot be read.
     fn read_logs(&self, nodes: &[NodeSpec]) -> Result<Vec<NodeLog>>;
 }
 
-/// The leader and its term, if all nodes name one leader and none has applied more than `lag_max` entries less than
-/// another.
+/// Returns the leader and term if all nodes report the same leader and their applied indexes differ by at most
+/// `lag_max`.
 pub async fn agreed_leader_and_term(target: &dyn Target, nodes: &[NodeSpec], lag_max: u64) -> Option<(u64, u64)> {
     let mut statuses = Vec::new();
     for node in nodes {
@@ -208,30 +199,30 @@ pub async fn agreed_leader_and_term(target: &dyn Target, nodes: &[NodeSpec], lag
     agreed.then_some((leader, statuses.iter().map(|status| status.term).max()?))
 }
 
-/// Leasehold itself.
 #[derive(Debug)]
 pub struct LeaseholdTarget {
     binary: PathBuf,
     has_test_clock: bool,
     has_failpoints: bool,
-    /// The file of the secret that encrypts the cluster, and what trusts it.
+    /// For an encrypted cluster, the secret file and a dialer that trusts it.
     secret: Option<(PathBuf, Dialer)>,
 }
 
 impl LeaseholdTarget {
-    /// This binary.
+    /// Creates a target for `binary` and detects its test features.
     #[must_use]
     pub fn new(binary: &Path) -> Self {
         let help = Command::new(binary).args(["serve", "--test-clock", "x", "--help"]).stdin(Stdio::null()).output();
         let has_test_clock = help.is_ok_and(|output| output.status.success());
-        // Only a binary that has them has their route. Their variable is in every binary, for `dev` to pass on.
+        // Detect failpoints by their HTTP route. The environment variable's name appears in every binary, because `dev`
+        // forwards it.
         let content = fs::read(binary).unwrap_or_default();
         let route = b"/failpoints/{name}";
         let has_failpoints = content.windows(route.len()).any(|window| window == route);
         Self { binary: binary.to_owned(), has_test_clock, has_failpoints, secret: None }
     }
 
-    /// The same with the secret in this file: all connections are encrypted.
+    /// Encrypts all connections with the secret in `secret_file`.
     pub fn with_encryption(self, secret_file: &Path) -> Result<Self> {
         Ok(Self { secret: Some((secret_file.canonicalize()?, dialer_from_secret(secret_file)?)), ..self })
     }
@@ -332,7 +323,7 @@ impl Target for LeaseholdTarget {
     fn tolerates_node_failure<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             for node in nodes {
-                // The leader's word counts: a node that has just come up knows an old membership.
+                // Trust only the leader: a node that has just started may report a stale membership.
                 if let Some(status) = StatusClient::fetch_with_dialer(&self.dialer(), &node.client_address()).await
                     && status.leader == Some(node.id)
                 {

@@ -1,4 +1,4 @@
-//! Everything that a run is made of: the nodes, their disks, the network and the clients. Dropped, all of it is gone.
+//! The environment of a run: nodes, disks, network and clients. Dropping the testbed tears everything down.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,66 +22,58 @@ use super::target::{LogRetention, NodeSpec, StartOptions, Target, agreed_leader_
 use crate::cluster::free_port;
 use crate::disk::Disk;
 
-/// Phase words that nobody has looked at yet.
+/// Capacity of the phase event channel.
 const PHASE_EVENTS_MAX: usize = 64;
-/// How long a new one may take to be formed, and to grant: that is not what a run is about.
+/// How long a new cluster may take to form, and then to grant locks. Generous, because startup is not under test.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// Monotonic clocks of nodes are up to a month apart.
+/// The nodes' monotonic clocks differ by up to a month.
 const MONOTONIC_OFFSET_S_MAX: u64 = 30 * 86_400;
 
-/// What a run is made with.
 #[derive(Debug, Clone)]
 pub struct TestbedSettings {
-    /// Nodes.
     pub nodes: u64,
-    /// Client processes.
+    /// Number of client processes.
     pub clients: u32,
-    /// Workers of each.
+    /// Number of workers per client process.
     pub workers: u32,
-    /// Locks that all compete for.
+    /// Number of contended locks.
     pub locks: u32,
-    /// What random choices follow from.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// Where everything is written.
+    /// Output directory.
     pub dir: PathBuf,
-    /// Size of a node's disk.
+    /// Size of each node's disk.
     pub disk_bytes: u64,
-    /// The cluster begins at the first format level.
+    /// Whether the cluster starts at the first format level.
     pub start_at_first_level: bool,
-    /// Nodes keep little of their logs: [`Logs::Short`].
+    /// Whether nodes use [`LogRetention::Short`].
     pub small_logs: bool,
-    /// More words of the nodes' environment.
+    /// Extra environment variables for the nodes.
     pub environment: Vec<(String, String)>,
-    /// What clients do.
     pub workload: WorkloadKind,
 }
 
 /// A running cluster with its clients.
 #[derive(Debug)]
 pub struct Testbed {
-    // Dropped in this order: processes before the disks and the network that they use.
-    /// The client processes, by number - 1.
+    // Fields are dropped in declaration order, so processes exit before their disks and network are removed.
+    /// Indexed by client number - 1.
     pub clients: Vec<ClientProcess>,
-    /// The nodes, by id - 1.
+    /// Indexed by node id - 1.
     pub nodes: Vec<NodeProcess>,
-    /// Their disks, where disks can be made.
+    /// One disk per node, or empty if the machine does not support loop-mounted disks.
     pub disks: Vec<Disk>,
-    /// Who leads.
     pub leader_monitor: LeaderMonitor,
-    /// Who has a token, if the cluster needs one.
+    /// Set if the cluster requires access tokens.
     pub(super) principals: Option<ClientPrincipals>,
-    /// Nodes that were emptied, and are not known to have joined again.
+    /// Nodes that were wiped and are not yet known to have rejoined.
     pub rejoining_nodes: BTreeSet<u64>,
-    /// The network.
     pub network: ChaosNetwork,
-    /// What is under test.
     pub target: Arc<dyn Target>,
-    /// What can be done.
     pub capabilities: Capabilities,
-    /// How much of the machine others take.
     pub contention_monitor: ContentionMonitor,
-    /// Locks that come into a phase that was aimed at.
+    /// Receives an event when a lock enters the watched phase.
     pub phase_events: mpsc::Receiver<PhaseEvent>,
 }
 
@@ -176,36 +168,36 @@ impl Testbed {
         Ok(testbed)
     }
 
-    /// One node.
+    /// Returns the node with this id.
     ///
     /// # Panics
-    /// When there is no such node.
+    ///
+    /// Panics if there is no such node.
     pub fn node(&mut self, id: u64) -> &mut NodeProcess {
         let index = usize::try_from(id).unwrap_or(usize::MAX).wrapping_sub(1);
         self.nodes.get_mut(index).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 
-    /// One client process.
+    /// Returns the client process with this number.
     ///
     /// # Panics
-    /// When there is no such client.
+    ///
+    /// Panics if there is no such client.
     pub fn client(&mut self, number: u32) -> &mut ClientProcess {
         self.clients.get_mut(number as usize - 1).unwrap_or_else(|| panic!("there is no client {number}"))
     }
 
-    /// Starts a node.
     pub fn start_node(&mut self, id: u64) -> Result<()> {
         let target = self.target.clone();
         self.node(id).start(&*target)
     }
 
-    /// Where all nodes live.
     #[must_use]
     pub fn node_specs(&self) -> Vec<NodeSpec> {
         self.nodes.iter().map(|node| node.spec.clone()).collect()
     }
 
-    /// Says how the clock of a node goes from now on.
+    /// Sets a node's clock drift and wall clock offset.
     pub fn set_clock(&mut self, id: u64, rate_ppm: i64, wall_offset_s: i64) -> Result<()> {
         let node = self.node(id);
         if let Some(file) = &node.options.clock_file {
@@ -217,13 +209,13 @@ impl Testbed {
         Ok(())
     }
 
-    /// Another monotonic clock for the next start of a node.
+    /// Chooses a new monotonic clock offset for the node's next start.
     pub fn randomize_monotonic_offset(&mut self, id: u64, seed: u64) {
         let is_supported = self.capabilities.has(Capability::TimeNamespaces);
         self.node(id).wrapper.monotonic_offset_s = is_supported.then(|| monotonic_offset_s(seed));
     }
 
-    /// Waits until all nodes name one leader and have applied the same. False: they did not.
+    /// Waits until all nodes report the same leader and applied index. Returns `false` on timeout.
     pub async fn wait_for_convergence(&mut self, deadline: &AdaptiveDeadline) -> bool {
         let specs = self.node_specs();
         while agreed_leader_and_term(&*self.target, &specs, 0).await.is_none() {
@@ -235,8 +227,8 @@ impl Testbed {
         true
     }
 
-    /// Waits until every client process has had so many more grants. Returns how many the one has had that has had the
-    /// fewest.
+    /// Waits until every client process has received `grants_min` new grants, or the deadline expires. Returns the
+    /// smallest number of new grants among the clients.
     pub async fn wait_for_fresh_grants(&mut self, grants_min: u64, deadline: &AdaptiveDeadline) -> u64 {
         let before: Vec<u64> = self.clients.iter().map(ClientProcess::grant_count).collect();
         loop {
@@ -249,7 +241,7 @@ impl Testbed {
         }
     }
 
-    /// Ends all nodes in an orderly way. Those that do not end in time are named, and killed.
+    /// Shuts down all nodes gracefully. Kills those that miss the deadline and returns their ids.
     pub async fn terminate_nodes(&mut self, deadline: &AdaptiveDeadline) -> Result<Vec<u64>> {
         for node in &mut self.nodes {
             node.signal(Signal::TERM)?;
@@ -272,7 +264,7 @@ fn monotonic_offset_s(seed: u64) -> i64 {
     i64::try_from(seed % MONOTONIC_OFFSET_S_MAX).unwrap_or(0)
 }
 
-/// Whoever reads it meanwhile reads the old or the new one.
+/// Replaces the file by renaming, so that a concurrent reader sees either the old or the new content.
 fn write_atomically(file: &Path, text: &str) -> Result<()> {
     let partial = file.with_extension("partial");
     fs::write(&partial, text)?;

@@ -1,4 +1,4 @@
-//! After the faults: progress (C13), the logs of all nodes, and the checker over everything.
+//! Verifies a run after all faults are healed: waits for progress (C13), reads all nodes' logs and runs the checker.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,35 +26,34 @@ use crate::clock::Moment;
 use crate::dump::NodeLog;
 use crate::history::{self, History, Journal};
 
-/// Fresh grants of every client process that show that the cluster serves.
+/// Number of new grants that each client process needs to show that the cluster is available.
 const FRESH_GRANTS_MIN: u64 = 5;
-/// How long a healed cluster may take to grant anew and to be whole again.
+/// How long a healed cluster may take to grant locks again and to converge.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long processes have for an orderly end.
+/// How long a graceful shutdown may take.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
-/// After a fault was taken back, clients and nodes need so long to find each other again: it counts as part of the
-/// outage.
+/// Time for clients and nodes to reconnect after a fault is healed. It counts as part of the outage.
 const RECOVERY_MARGIN_MS: u64 = 2_500;
-/// What a small machine may add to an expiry; one that is busy with something else, more.
+/// How late an expiry may be on a small machine. Scaled up under CPU contention.
 const EXPIRY_SLACK: Duration = Duration::from_secs(4);
 
-/// What a run came to.
+/// The result of verifying a run.
 #[derive(Debug)]
 pub(super) struct ChaosVerdict {
     pub(super) evidence: CheckerInput,
     pub(super) report: Report,
-    /// Breaches that the checker cannot see.
+    /// Violations found outside the checker.
     pub(super) violations: Vec<String>,
-    /// Updates that resources lost that nobody guards: the locks alone do not prevent it.
+    /// Number of updates lost by the unguarded resources. Locks alone do not prevent such losses.
     pub(super) unguarded_lost_updates: usize,
-    /// What clients counted on, where that is what they are judged by.
+    /// The result of the client-side mutual exclusion check. Only set for the compete workload.
     pub(super) exclusion: Option<mutual_exclusion::ExclusionVerdict>,
-    /// From the last fault healed until all nodes had the same, and until every client process had fresh grants.
+    /// Time from healing the last fault until all nodes converged.
     pub(super) time_to_converge: Option<Duration>,
     pub(super) time_to_fresh_grants: Option<Duration>,
 }
 
-/// Waits for progress, ends everything and judges it.
+/// Waits for progress, stops all processes and checks the histories and logs.
 pub(super) async fn verify_run(
     testbed: &mut Testbed,
     outcome: &PlanOutcome,
@@ -68,7 +67,8 @@ pub(super) async fn verify_run(
     let (has_converged, mut final_states) = wait_for_final_states(testbed, &deadline).await;
     let (converged_at, mut time_limit) = (Moment::now(), deadline.effective_timeout());
     if time_to_fresh_grants.is_none() || !has_converged {
-        // What was given up took longer than is allowed, whatever others take from now on.
+        // The wait timed out. Cap the limit so that the checker reports this even if contention has since extended the
+        // deadline.
         time_limit = time_limit.min(converged_at.since(deadline.started_at()).saturating_sub(Duration::from_millis(1)));
     }
     let shutdown_deadline = testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
@@ -118,15 +118,15 @@ pub(super) async fn verify_run(
     })
 }
 
-/// What the checker says of the evidence that an earlier run kept: for a checker that has changed. Faults and progress
-/// are not in it.
+/// Reruns the checker on the histories and logs of an earlier run, for example after the checker has changed. Fault
+/// timing and progress are not checked.
 pub fn recheck_run(dir: &Path) -> Result<Report> {
     let mut node_logs: Vec<NodeLog> = Vec::new();
     for id in 1.. {
         let Ok(dump) = fs::File::open(dir.join(format!("node-{id}.dump"))) else { break };
         node_logs.push(NodeLog::read_deduplicated(id, BufReader::new(dump), &node_logs)?);
     }
-    // One that never ended: how late an expiry may be is not known without the faults.
+    // The actual faults are unknown, so assume one that never ended. This disables the bound on late expiry.
     let unknown =
         history::FaultRecord { description: "not known".into(), node: None, begin: Moment::default(), end: None };
     let history = History { records: read_journals(dir)?, faults: vec![unknown] };
@@ -134,7 +134,8 @@ pub fn recheck_run(dir: &Path) -> Result<Report> {
     Ok(check(&CheckerInput { history, node_logs, bounds: TimingBounds::default() }))
 }
 
-/// Clients that only compete are judged by what they counted on, as those of any target; the logs by our own rules.
+/// Runs the checker. For the compete workload, the checker sees only the logs, and the history goes through the
+/// target-independent mutual exclusion check.
 fn check_workload(
     workload: WorkloadKind,
     history: History,
@@ -157,7 +158,7 @@ fn check_workload(
     }
 }
 
-/// Whether all nodes settled down, and how they ended up then by their own words.
+/// Waits for the nodes to converge. Returns whether they did, and the final state that each one reports.
 async fn wait_for_final_states(
     testbed: &mut Testbed,
     deadline: &AdaptiveDeadline,
@@ -165,7 +166,7 @@ async fn wait_for_final_states(
     loop {
         let has_converged = testbed.wait_for_convergence(deadline).await;
         let final_states = testbed.target.final_states(&testbed.node_specs()).await;
-        // A lease that ran out, or an election, between two answers is no difference.
+        // A lease expiry or an election between two responses can make the states differ temporarily, so retry.
         let agree = final_states.values().all(|end| end.leader.is_some() && Some(end) == final_states.values().next());
         if agree || deadline.has_expired() {
             return (has_converged, final_states);
@@ -190,7 +191,7 @@ async fn stop_clients(testbed: &mut Testbed, violations: &mut Vec<String>) -> Re
     Ok(())
 }
 
-/// What all client processes have recorded, those that were killed too.
+/// Reads the journals of all client processes, including killed ones.
 fn read_journals(dir: &Path) -> Result<Vec<history::Record>> {
     let mut records = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -225,8 +226,8 @@ fn fault_outage(fault: &CompletedFault) -> history::FaultRecord {
     }
 }
 
-/// How nodes ended up, by what their logs say at the last entry that all of them have come to: a leader may write one
-/// more while they are told to end.
+/// Sets each node's final state from its log, at the last index that all nodes have reached. The leader may append
+/// another entry while the nodes are shutting down.
 fn update_final_states_from_logs(final_states: &mut BTreeMap<u64, FinalNodeState>, nodes: &[NodeLog]) {
     let common = nodes.iter().map(|log| log.last_committed().map(|end| end.index)).min().flatten();
     for log in nodes {
@@ -238,7 +239,7 @@ fn update_final_states_from_logs(final_states: &mut BTreeMap<u64, FinalNodeState
     }
 }
 
-/// Which cells a run has hit: for each fault, what the workload was doing while it injected or lasted.
+/// Returns the cells that a run hit, based on the phases that the workload was in during each fault.
 pub(super) fn compute_coverage(faults: &[CompletedFault], phases: &PhaseTimeline) -> Coverage {
     let mut coverage = Coverage::default();
     for fault in faults {
@@ -265,7 +266,7 @@ pub(super) fn phases_hit_by(fault: &CompletedFault, phases: &PhaseTimeline) -> V
 mod tests {
     use super::*;
 
-    /// Seen in chaos: a tick while the nodes were being told to end, one after the other.
+    /// Regression test: the leader committed a tick while the nodes were being stopped one by one.
     #[test]
     fn final_states_are_compared_at_last_common_entry() {
         let log = |node, last: u64, hash: &str| {

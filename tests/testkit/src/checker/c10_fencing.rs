@@ -60,7 +60,7 @@ impl Resource {
     /// Writes back what was made of version `read`. Whether it was taken.
     pub fn write(&mut self, token: u64, read_version: u64) -> bool {
         let accepted = self.admit(token);
-        self.accesses.push(Access::Write { token, read_version, accepted: accepted });
+        self.accesses.push(Access::Write { token, read_version, accepted });
         self.version += u64::from(accepted);
         accepted
     }

@@ -1,7 +1,7 @@
-//! Published clients of other systems, run unchanged: their programs as child processes, the real server that they were
-//! written for, and a connection that speaks its protocol.
+//! Support for running unmodified third-party clients: a child process wrapper, a real Redis server and a raw RESP
+//! connection.
 //!
-//! A bare machine has none of them: [`tools`] says what is there. `tests/clients/install` installs them.
+//! The clients are not installed by default. [`tools`] detects them, and `tests/clients/install` installs them.
 
 mod program;
 mod redis_server;

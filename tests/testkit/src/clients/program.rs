@@ -1,4 +1,4 @@
-//! A program that is run beside a cluster: what it says is kept, and it does not outlive its test.
+//! A child process whose output is captured and which does not outlive its test.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -10,15 +10,15 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::clock::Moment;
 
-/// Lines of standard output that are kept; a program that says more fails.
+/// Maximum number of stdout lines. A program that prints more fails.
 const LINES_MAX: usize = 200_000;
-/// Bytes of standard error that are kept: the first ones.
+/// Only this many leading bytes of stderr are kept.
 const STDERR_BYTES_MAX: u64 = 64 << 10;
-/// Lines of output that an error shows.
+/// Number of stdout lines included in an error.
 const TAIL_LINES: usize = 15;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A child process. Dropped, it is killed.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Program {
     name: String,
@@ -29,7 +29,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// Starts it; its standard input stays open until [`Program::close_stdin`].
+    /// Starts the program. Its stdin stays open until [`Program::close_stdin`] is called.
     pub fn start(name: &str, mut command: Command) -> Result<Self> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().with_context(|| format!("{name} does not start"))?;
@@ -51,7 +51,7 @@ impl Program {
                 let mut left = STDERR_BYTES_MAX;
                 let mut stderr = BufReader::new(stderr);
                 let mut line = Vec::new();
-                // The rest is read and thrown away, so that the program is never held up.
+                // Keep reading and discard the excess, so that the program never blocks on a full pipe.
                 while stderr.by_ref().take(STDERR_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
                     if line.len() as u64 <= left {
                         left -= line.len() as u64;
@@ -65,30 +65,29 @@ impl Program {
         Ok(Self { name: name.to_owned(), child, lines, stderr_text, readers })
     }
 
-    /// What it is called in errors.
+    /// Returns the name used in error messages.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The lines of its standard output so far.
+    /// Returns the stdout lines captured so far.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How many lines these are.
     #[must_use]
     pub fn line_count(&self) -> usize {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Its standard input ends: programs that work until then come to their end.
+    /// Closes stdin, which stops programs that run until the end of their input.
     pub fn close_stdin(&mut self) {
         drop(self.child.stdin.take());
     }
 
-    /// An error if it has ended.
+    /// Returns an error if the program has exited.
     pub fn ensure_running(&mut self) -> Result<()> {
         if let Some(status) = self.child.try_wait()? {
             bail!("{} ended with {status}\n{}", self.name, self.diagnostics());
@@ -96,7 +95,7 @@ impl Program {
         Ok(())
     }
 
-    /// Waits for its end, which must be a success, and returns the lines of its standard output.
+    /// Closes stdin, waits for the program to exit successfully and returns its stdout lines.
     pub async fn finish(mut self, timeout: Duration) -> Result<Vec<String>> {
         self.close_stdin();
         let start = Moment::now();
@@ -120,7 +119,7 @@ impl Program {
         Ok(lines)
     }
 
-    /// What it said, for an error.
+    /// Returns the tail of stdout and the captured stderr, for error messages.
     #[must_use]
     pub fn diagnostics(&self) -> String {
         let lines = self.lines();
@@ -132,7 +131,7 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // One that has ended cannot be killed, and need not.
+        // Killing fails harmlessly if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

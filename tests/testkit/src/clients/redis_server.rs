@@ -1,4 +1,4 @@
-//! A real redis-server of its own: in a temporary folder, on loopback, ended by pid.
+//! A private redis-server instance that runs on loopback in a temporary directory and is killed on drop.
 
 use std::fs::File;
 use std::path::Path;
@@ -11,10 +11,10 @@ use super::RespConnection;
 use super::tools::Launcher;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually, free_port};
 
-/// Starts that may fail because somebody took the port.
+/// Maximum number of start attempts. A start fails if another process takes the port first.
 const PORT_CONFLICTS_MAX: usize = 5;
 
-/// A running server. It keeps nothing on disk.
+/// A running server with persistence disabled.
 #[derive(Debug)]
 pub struct RedisServer {
     child: Child,
@@ -23,7 +23,7 @@ pub struct RedisServer {
 }
 
 impl RedisServer {
-    /// Starts it and waits until it answers.
+    /// Starts the server and waits until it responds to `PING`.
     pub async fn start(server: &Launcher) -> Result<Self> {
         for _ in 0..PORT_CONFLICTS_MAX {
             let mut started = Self::spawn(server)?;
@@ -55,13 +55,12 @@ impl RedisServer {
         Ok(Self { child, port, dir })
     }
 
-    /// Where clients connect.
     #[must_use]
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Where it keeps its files.
+    /// Returns the server's working directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
@@ -74,7 +73,7 @@ impl RedisServer {
 
 impl Drop for RedisServer {
     fn drop(&mut self) {
-        // Nothing can be done about a process that cannot be killed.
+        // There is no way to recover if the kill fails.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

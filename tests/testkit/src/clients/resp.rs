@@ -1,4 +1,4 @@
-//! A connection that speaks RESP and gives replies back byte by byte as they came, in either version.
+//! A RESP2 and RESP3 connection that returns replies as raw bytes.
 
 use std::time::Duration;
 
@@ -6,42 +6,40 @@ use anyhow::{Context, Result, bail, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Most bytes of one reply.
 const REPLY_BYTES_MAX: usize = 8 << 20;
-/// How deep arrays may lie in one another.
+/// Maximum nesting depth of a reply.
 const DEPTH_MAX: usize = 32;
-/// How long one answer may take: longer than a node holds a call without a leader.
+/// Longer than the time for which a node holds a request while there is no leader.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A connection to a server, or to what stands for one.
+/// A connection to Redis or a Redis-compatible server.
 #[derive(Debug)]
 pub struct RespConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
-    /// What of `buffer` was given out already.
+    /// Number of bytes at the start of `buffer` that have already been returned.
     consumed: usize,
 }
 
 impl RespConnection {
-    /// Connects.
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, buffer: Vec::new(), consumed: 0 })
     }
 
-    /// One command and its reply.
+    /// Sends a command and returns its reply.
     pub async fn call<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<Vec<u8>> {
         self.send(&encode_resp_command(args)).await?;
         self.reply().await
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         Ok(self.stream.write_all(bytes).await?)
     }
 
-    /// The next whole reply, as it came.
+    /// Returns the next complete reply, unparsed.
     pub async fn reply(&mut self) -> Result<Vec<u8>> {
         tokio::time::timeout(REPLY_TIMEOUT, self.next_reply()).await.context("no reply in time")?
     }
@@ -65,7 +63,7 @@ impl RespConnection {
     }
 }
 
-/// A command as a client sends it.
+/// Encodes a command as an array of bulk strings.
 #[must_use]
 pub fn encode_resp_command<W: AsRef<[u8]>>(args: &[W]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
@@ -78,7 +76,7 @@ pub fn encode_resp_command<W: AsRef<[u8]>>(args: &[W]) -> Vec<u8> {
     bytes
 }
 
-/// How many of these bytes are the first whole reply; None when it goes on.
+/// Returns the length of the first reply in `bytes`, or `None` if it is incomplete.
 pub fn reply_length(bytes: &[u8]) -> Result<Option<usize>> {
     frame_length(bytes, 0)
 }

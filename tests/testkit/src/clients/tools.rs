@@ -1,6 +1,7 @@
-//! Looks for what a test with published clients needs. What is missing makes the test a loud `SKIPPED: …` line, or
-//! fails it where `LEASEHOLD_CLIENTS_REQUIRED` says that it must be there: `1` (everything), or some of the words
-//! `redis-server php python node go java chromium`.
+//! Locates the tools that tests with third-party clients need.
+//!
+//! If a tool is missing, the test prints `SKIPPED: …`. It fails instead if `LEASEHOLD_CLIENTS_REQUIRED` is `1` (all
+//! tools) or lists the tool. The tool names are `redis-server php python node go java chromium`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -8,10 +9,10 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
 
-/// Says what must be there.
+/// The variable that lists the tools that must be installed.
 pub const REQUIRED_ENV_VAR: &str = "LEASEHOLD_CLIENTS_REQUIRED";
 
-/// What runs programs: an interpreter, or a program that was built.
+/// An interpreter or compiled program, with the environment that it needs.
 #[derive(Debug, Clone)]
 pub struct Launcher {
     program: PathBuf,
@@ -19,7 +20,7 @@ pub struct Launcher {
 }
 
 impl Launcher {
-    /// To be given its arguments, and started.
+    /// Returns a command for the program, without arguments.
     #[must_use]
     pub fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
@@ -28,13 +29,14 @@ impl Launcher {
     }
 }
 
-/// The folder of the client programs, `tests/clients`.
+/// Returns the directory of the client programs, `tests/clients`.
 #[must_use]
 pub fn programs_dir() -> PathBuf {
     workspace_root().join("tests/clients")
 }
 
-/// A Python that has these modules: `LEASEHOLD_PYTHON`, the one that `tests/clients/install` made, or the machine's.
+/// Finds a Python that can import `modules`. Tries `LEASEHOLD_PYTHON`, the one set up by `tests/clients/install`, and
+/// the system Python.
 pub fn python(modules: &[&str]) -> Result<Option<Launcher>> {
     let imports = format!("import {}", modules.join(", "));
     let candidates = [
@@ -48,7 +50,7 @@ pub fn python(modules: &[&str]) -> Result<Option<Launcher>> {
     require_or_skip("python", &format!("no Python has the modules {}", modules.join(", ")), found)
 }
 
-/// A Node.js that finds these packages: in `LEASEHOLD_NODE_PATH`, or where `tests/clients/install` put them.
+/// Finds a Node.js that can load `packages` from `LEASEHOLD_NODE_PATH` or from where `tests/clients/install` put them.
 pub fn node(packages: &[&str]) -> Result<Option<Launcher>> {
     let path =
         std::env::var_os("LEASEHOLD_NODE_PATH").map_or_else(|| tools_dir().join("redlock/node_modules"), PathBuf::from);
@@ -58,7 +60,7 @@ pub fn node(packages: &[&str]) -> Result<Option<Launcher>> {
     require_or_skip("node", &format!("no Node.js has the packages {}", packages.join(", ")), found)
 }
 
-/// A Node.js, if the TypeScript client of this checkout is built.
+/// Finds Node.js, provided that this checkout's TypeScript client is built.
 pub fn typescript() -> Result<Option<Launcher>> {
     let built = workspace_root().join("clients/typescript/dist/esm/index.js").is_file();
     let node = Launcher { program: "node".into(), environment: Vec::new() };
@@ -66,7 +68,7 @@ pub fn typescript() -> Result<Option<Launcher>> {
     require_or_skip("node", "the TypeScript client is not built", found)
 }
 
-/// A Node.js that can drive a real browser, Debian's chromium: `LEASEHOLD_CHROMIUM`, or the one on the path.
+/// Finds Node.js and Debian's chromium (`LEASEHOLD_CHROMIUM` or on `PATH`), for browser tests.
 pub fn browser() -> Result<Option<Launcher>> {
     let chromium = std::env::var_os("LEASEHOLD_CHROMIUM").unwrap_or_else(|| "chromium".into());
     let found = command_succeeds(Command::new(&chromium).arg("--version"));
@@ -80,7 +82,7 @@ pub fn browser() -> Result<Option<Launcher>> {
     Ok(node)
 }
 
-/// A client program in Go: in `LEASEHOLD_GO_CLIENTS`, or where `tests/clients/install` built it.
+/// Finds a Go client program in `LEASEHOLD_GO_CLIENTS` or where `tests/clients/install` built it.
 pub fn go(program: &str) -> Result<Option<Launcher>> {
     let dir = std::env::var_os("LEASEHOLD_GO_CLIENTS").map_or_else(|| tools_dir().join("go"), PathBuf::from);
     let path = dir.join(program);
@@ -88,8 +90,8 @@ pub fn go(program: &str) -> Result<Option<Launcher>> {
     require_or_skip("go", &format!("the Go program {program} is not built"), found)
 }
 
-/// A Java that finds the client programs and their libraries: in `LEASEHOLD_JAVA_CLIENTS`, or where
-/// `tests/clients/install` built them.
+/// Finds Java, with the client programs and their libraries on the class path. They are loaded from
+/// `LEASEHOLD_JAVA_CLIENTS` or from where `tests/clients/install` built them.
 pub fn java() -> Result<Option<Launcher>> {
     let dir = std::env::var_os("LEASEHOLD_JAVA_CLIENTS").map_or_else(|| tools_dir().join("java"), PathBuf::from);
     let path = std::env::join_paths([dir.join("classes"), dir.join("libraries/*")])?;
@@ -98,8 +100,8 @@ pub fn java() -> Result<Option<Launcher>> {
     require_or_skip("java", "the Java programs are not built", found)
 }
 
-/// A Java that finds the Java client of this checkout and its programs: in `LEASEHOLD_JAVA_CLIENT`, or where
-/// `tests/clients/install` built them.
+/// Finds Java, with this checkout's Java client and its programs on the class path. They are loaded from
+/// `LEASEHOLD_JAVA_CLIENT` or from where `tests/clients/install` built them.
 pub fn java_client() -> Result<Option<Launcher>> {
     let classes =
         std::env::var_os("LEASEHOLD_JAVA_CLIENT").map_or_else(|| tools_dir().join("java-client"), PathBuf::from);
@@ -109,7 +111,7 @@ pub fn java_client() -> Result<Option<Launcher>> {
     require_or_skip("java", "the Java client is not built", found)
 }
 
-/// A PHP that has these extensions.
+/// Finds a PHP that has `extensions` loaded.
 pub fn php(extensions: &[&str]) -> Result<Option<Launcher>> {
     let loaded: Vec<String> = extensions.iter().map(|name| format!("extension_loaded('{name}')")).collect();
     let launcher = Launcher { program: "php".into(), environment: Vec::new() };
@@ -118,7 +120,7 @@ pub fn php(extensions: &[&str]) -> Result<Option<Launcher>> {
     require_or_skip("php", &format!("no PHP has the extensions {}", extensions.join(", ")), found)
 }
 
-/// A real redis-server: `LEASEHOLD_REDIS_SERVER`, or the one on the path.
+/// Finds redis-server, using `LEASEHOLD_REDIS_SERVER` or `PATH`.
 pub fn redis_server() -> Result<Option<Launcher>> {
     let program = std::env::var_os("LEASEHOLD_REDIS_SERVER").map_or_else(|| "redis-server".into(), PathBuf::from);
     let found = command_succeeds(Command::new(&program).arg("--version"));
@@ -126,7 +128,8 @@ pub fn redis_server() -> Result<Option<Launcher>> {
     require_or_skip("redis-server", "no redis-server is installed", found)
 }
 
-/// Dapr's sidecar: `LEASEHOLD_DAPRD`, or the one on the path. Nothing installs it, because building it takes minutes.
+/// Finds the Dapr sidecar, using `LEASEHOLD_DAPRD` or `PATH`. The install script omits it because it takes minutes to
+/// build.
 #[must_use]
 pub fn daprd() -> Option<Launcher> {
     let program = std::env::var_os("LEASEHOLD_DAPRD").map_or_else(|| "daprd".into(), PathBuf::from);

@@ -1,31 +1,30 @@
-//! Where the binary under test comes from.
+//! Locates or builds the binary under test.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-/// What cargo is told to build it.
 const LEASEHOLD_BUILD_ARGS: [&str; 4] = ["-p", "leasehold", "--bin", "leasehold"];
 
 static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
 static FAILPOINTS_BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
 
-/// The `leasehold` binary: `LEASEHOLD_BIN`, or else built, once a process, into the folder and the profile of the test
-/// that asks.
+/// Returns the path of the `leasehold` binary. Uses `LEASEHOLD_BIN` if it is set. Otherwise builds the binary, at most
+/// once per process, with the calling test's target directory and profile.
 pub fn leasehold_binary() -> Result<&'static Path> {
     let found = BINARY.get_or_init(|| find_or_build().map_err(|error| format!("{error:#}")));
     found.as_deref().map_err(|error| anyhow!("no leasehold binary: {error}"))
 }
 
-/// The same with failpoints compiled in: `LEASEHOLD_FAILPOINTS_BIN`, or else built, once a process, and put beside the
-/// other as `leasehold-failpoints`.
+/// Like `leasehold_binary`, but with failpoints compiled in. Uses `LEASEHOLD_FAILPOINTS_BIN` if it is set. Otherwise
+/// builds the binary once per process and stores it next to the regular one as `leasehold-failpoints`.
 pub fn leasehold_binary_with_failpoints() -> Result<&'static Path> {
     let found = FAILPOINTS_BINARY.get_or_init(|| find_or_build_with_failpoints().map_err(|error| format!("{error:#}")));
     found.as_deref().map_err(|error| anyhow!("no leasehold binary with failpoints: {error}"))
 }
 
-/// An example of the client, built like the binary.
+/// Returns the path of one of the client crate's examples, building it if necessary.
 pub fn client_example(name: &str) -> Result<PathBuf> {
     build_if_stale(&["-p", "leasehold-client", "--example", name], &Path::new("examples").join(name))
 }
@@ -37,9 +36,10 @@ fn find_or_build() -> Result<PathBuf> {
     }
 }
 
-/// Whether a program that cargo built is younger than all that it was made from, by the list that lies beside it. To
-/// ask cargo takes minutes where it was built together with others: alone it has other features of its dependencies,
-/// and those are compiled once more.
+/// Returns whether `program` is newer than all sources in its dep-info file.
+///
+/// Invoking cargo instead can take minutes: if the program was built together with other packages, building it alone
+/// changes the features of its dependencies and recompiles them.
 fn is_up_to_date(program: &Path) -> bool {
     let modified_at = |path: &Path| std::fs::metadata(path).and_then(|found| found.modified()).ok();
     let (Some(built_at), Ok(dep_info)) = (modified_at(program), std::fs::read_to_string(program.with_extension("d")))
@@ -47,7 +47,7 @@ fn is_up_to_date(program: &Path) -> bool {
         return false;
     };
     let Some((_, sources)) = dep_info.split_once(": ") else { return false };
-    // Spaces in names are escaped.
+    // Spaces in paths are escaped.
     let sources = sources.trim_end().replace("\\ ", "\0");
     let sources = sources.split(' ').map(|name| PathBuf::from(name.replace('\0', " ")));
     let lock = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../Cargo.lock");
@@ -60,13 +60,13 @@ fn find_or_build_with_failpoints() -> Result<PathBuf> {
     }
     build(&[&LEASEHOLD_BUILD_ARGS[..], &["--features", "failpoints"]].concat())?;
     let built = profile_dir()?.join("leasehold");
-    // A name of its own: the next build without the feature puts the other binary in its place. By rename, because it
-    // may be running.
+    // Copy the binary to a separate name, because the next build without the feature overwrites it. Install the copy by
+    // renaming, because the previous one may be running.
     let (destination, temporary) =
         (built.with_file_name("leasehold-failpoints"), built.with_file_name("leasehold-failpoints.new"));
     std::fs::copy(&built, &temporary).context("the binary with failpoints cannot be copied")?;
     std::fs::rename(&temporary, &destination)?;
-    // Nobody is to take what is left there for the other binary.
+    // Remove the dep-info file so that this build is not mistaken for an up-to-date regular binary.
     std::fs::remove_file(built.with_extension("d")).context("the list of what the binary was made from")?;
     Ok(destination)
 }
@@ -75,7 +75,7 @@ fn path_from_env(variable: &'static str) -> Result<Option<PathBuf>> {
     std::env::var_os(variable).map(|path| PathBuf::from(path).canonicalize().context(variable)).transpose()
 }
 
-/// A program of the workspace, built into the folder and the profile of this one unless it is there already.
+/// Builds a workspace program into the current profile directory unless it is up to date. Returns its path.
 fn build_if_stale(arguments: &[&str], program: &Path) -> Result<PathBuf> {
     let program = profile_dir()?.join(program);
     if !is_up_to_date(&program) {
@@ -98,8 +98,8 @@ fn build(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The folder that cargo puts programs into: of …/target/debug/deps/test-0123 or …/target/debug/measure it is
-/// …/target/debug.
+/// Returns cargo's output directory for the current profile. For example, this is …/target/debug for both
+/// …/target/debug/deps/test-0123 and …/target/debug/measure.
 pub fn profile_dir() -> Result<PathBuf> {
     let executable = std::env::current_exe()?;
     let mut profile = executable.parent().context("this program lies in no folder")?;

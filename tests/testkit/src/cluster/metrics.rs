@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use super::Node;
 
 impl Node {
-    /// Returns how many calls of this name the node has completed on this API (the label `door`), with any result.
+    /// Returns how many `call` requests the node has completed on `api` (the `door` label), with any result.
     pub async fn call_count(&self, api: &str, call: &str) -> Result<u64> {
         let mut stream = TcpStream::connect(self.http_address()).await?;
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;

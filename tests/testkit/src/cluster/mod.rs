@@ -1,7 +1,7 @@
-//! Clusters of real processes of the real binary, in a temporary folder, on loopback.
+//! Clusters of real `leasehold` processes that run on loopback in a temporary directory.
 //!
-//! Everything that a [`Cluster`] started is ended, by pid, when it is dropped. Waits are for conditions, never for a
-//! time.
+//! Dropping a [`Cluster`] kills every process that it started. All waits poll for a condition instead of sleeping for a
+//! fixed time.
 
 mod binary;
 mod metrics;
@@ -32,33 +32,32 @@ use crate::clock::Moment;
 use crate::disk::Disk;
 use crate::dump::NodeLog;
 
-/// How long a cluster may take to do what it should do within seconds: tests run on small and busy machines.
+/// Timeout for operations that normally take seconds. Generous, because tests run on small, busy machines.
 pub const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a cluster is started with.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
-    /// How many nodes.
     pub nodes: u64,
     /// Lines of the `[tuning]` section of every node's config file.
     pub tuning: Vec<String>,
-    /// More lines of that file, as they stand: other tables. None of either: no config file.
+    /// Lines appended verbatim to the config file, for other tables. If this and `tuning` are both empty, no config
+    /// file is used.
     pub config: Vec<String>,
-    /// Whether every node opens its Redis door, see [`Node::redis_address`].
+    /// Whether every node serves the Redis API; see [`Node::redis_address`].
     pub redis: bool,
-    /// Whether the nodes run the binary that has failpoints, see [`Node::failpoints`].
+    /// Whether the nodes run the binary built with failpoints; see [`Node::failpoints`].
     pub failpoints: bool,
-    /// Size of a disk of its own for every node, see [`crate::disk`].
+    /// If set, each node gets its own disk of this size; see [`crate::disk`].
     pub disk_bytes: Option<u64>,
-    /// The file of the secret that encrypts the cluster.
+    /// If set, connections are encrypted with the secret in this file.
     pub secret_file: Option<PathBuf>,
-    /// More words on every node's command line.
+    /// Extra command-line arguments for every node.
     pub flags: Vec<String>,
 }
 
 impl Default for ClusterOptions {
     fn default() -> Self {
-        // Whole logs can be replayed from nothing.
+        // Retain the whole log so that it can be replayed from the first entry.
         Self {
             nodes: 3,
             tuning: vec!["keep-entries = 10000000".into()],
@@ -80,31 +79,28 @@ pub struct Cluster {
     dir: TempDir,
 }
 
-/// What [`Cluster::wait_ended`] saw first.
+/// The event that ended [`Cluster::wait_for_exit_or`].
 #[derive(Debug)]
 pub enum ExitWaitOutcome<T> {
-    /// A process ended.
+    /// A node's process exited.
     Exited {
-        /// Of which node.
         id: u64,
-        /// How.
         status: ExitStatus,
     },
-    /// The other condition holds.
     ConditionMet(T),
 }
 
-/// Opens connections to the nodes that have the secret in this file.
+/// Returns a dialer that trusts the nodes that use the secret in `secret_file`.
 pub fn dialer_from_secret(secret_file: &Path) -> Result<Dialer> {
     let tls = read_secrets(secret_file).and_then(|secrets| ClientTls::of_secrets(&secrets));
     Ok(Dialer::tcp().encrypted(&tls.map_err(Error::msg).with_context(|| secret_file.display().to_string())?))
 }
 
-/// Starts of a new cluster that may fail because somebody took one of its ports.
+/// How often to retry starting a cluster because another process took one of its ports.
 const PORT_CONFLICTS_MAX: usize = 5;
 
 impl Cluster {
-    /// Starts the nodes of a new cluster and waits until all of them know its leader.
+    /// Starts a new cluster and waits until all nodes report the same leader.
     pub async fn start(options: ClusterOptions) -> Result<Self> {
         let mut port_conflicts = 0;
         loop {
@@ -124,7 +120,7 @@ impl Cluster {
         }
     }
 
-    /// A new cluster none of whose nodes was started yet.
+    /// Sets up a new cluster without starting its nodes.
     pub fn prepare(options: &ClusterOptions) -> Result<Self> {
         let binary = if options.failpoints { leasehold_binary_with_failpoints()? } else { leasehold_binary()? };
         let dir = tempfile::Builder::new().prefix("leasehold-").tempdir()?;
@@ -160,25 +156,27 @@ impl Cluster {
         Ok(Self { nodes, dialer, dir })
     }
 
-    /// One node.
+    /// Returns the node with this id.
     ///
     /// # Panics
-    /// When there is no such node.
+    ///
+    /// Panics if there is no such node.
     #[must_use]
     pub fn node(&self, id: u64) -> &Node {
         self.nodes.get(&id).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 
-    /// One node, to start or end it.
+    /// Returns the node with this id, for example to start or stop it.
     ///
     /// # Panics
-    /// When there is no such node.
+    ///
+    /// Panics if there is no such node.
     pub fn node_mut(&mut self, id: u64) -> &mut Node {
         self.nodes.get_mut(&id).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 
-    /// Adds a node that the cluster does not know, with `--join`. It is not started yet. The others have it in their
-    /// settings from their next start on.
+    /// Adds a new node configured with `--join`, without starting it. The other nodes include it in their peer lists
+    /// from their next start.
     pub fn add_node(&mut self) -> Result<u64> {
         let (last, sibling) = self.nodes.last_key_value().context("there is a node")?;
         let id = last + 1;
@@ -189,7 +187,7 @@ impl Cluster {
         Ok(id)
     }
 
-    /// Gives every node another port for its peers, from its next start on.
+    /// Assigns every node a new peer port, effective from its next start.
     pub fn change_peer_ports(&mut self) -> Result<()> {
         for node in self.nodes.values_mut() {
             node.change_peer_port()?;
@@ -198,7 +196,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives a node that is down other ports for its peers and its clients. The others are not told.
+    /// Assigns a stopped node new peer and client ports. Running nodes are not notified.
     pub fn change_node_ports(&mut self, id: u64) -> Result<()> {
         let node = self.node_mut(id);
         node.change_peer_port()?;
@@ -207,8 +205,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Puts a proxy with this round trip in front of every peer port. Call it before the nodes start, and keep the
-    /// proxies.
+    /// Puts a proxy with the given round-trip time in front of every peer port. Call this before starting the nodes,
+    /// and keep the returned proxies alive.
     pub async fn add_peer_latency(&mut self, round_trip: Duration) -> Result<Vec<Proxy>> {
         let (mut proxies, mut peers) = (Vec::new(), Vec::new());
         for node in self.nodes.values() {
@@ -228,7 +226,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node is a voter under another Raft id than `before`. Returns that id.
+    /// Waits until the node is a voter with a Raft id other than `old_raft_id`. Returns the new Raft id.
     pub async fn wait_until_joined(&self, id: u64, old_raft_id: u64) -> Result<u64> {
         let joined = || async {
             let status = self.status(id).await?;
@@ -241,30 +239,29 @@ impl Cluster {
         eventually(CLUSTER_TIMEOUT, &description, joined).await.with_context(|| self.log_tails())
     }
 
-    /// Ids of all nodes.
     #[must_use]
     pub fn ids(&self) -> Vec<u64> {
         self.nodes.keys().copied().collect()
     }
 
-    /// Where the clients of all nodes connect.
+    /// Returns the client addresses of all nodes.
     #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         self.nodes.values().map(Node::client_address).collect()
     }
 
-    /// The folder of everything that the cluster writes.
+    /// Returns the directory that contains all of the cluster's files.
     #[must_use]
     pub fn dir(&self) -> PathBuf {
         self.dir.path().to_owned()
     }
 
-    /// What a node says of the cluster; None when it doesn't answer.
+    /// Returns the cluster status reported by a node, or `None` if it does not respond.
     pub async fn status(&self, id: u64) -> Option<StatusResponse> {
         StatusClient::fetch_with_dialer(&self.dialer, &self.node(id).client_address()).await
     }
 
-    /// Waits until all running nodes name the same leader, and that leader says so itself.
+    /// Waits until all running nodes, including the leader itself, report the same leader.
     pub async fn wait_for_leader(&self) -> Result<u64> {
         eventually(CLUSTER_TIMEOUT, "all running nodes name one leader", || self.agreed_leader())
             .await
@@ -283,8 +280,10 @@ impl Cluster {
         leader
     }
 
-    /// Waits until all running nodes have applied the same log, and name one leader. Under load, nodes that are asked
-    /// in turn may never show the same index. After a while it is enough that all have what any had at the start.
+    /// Waits until all running nodes report the same leader and applied index.
+    ///
+    /// Nodes are polled in turn, so under load they may never report the same index. After a while, it therefore
+    /// suffices that all have reached the highest index seen at the start.
     pub async fn wait_until_all_applied(&self) -> Result<u64> {
         let (started, at_start) = (Moment::now(), std::sync::OnceLock::new());
         let caught_up = || async {
@@ -303,9 +302,10 @@ impl Cluster {
             .with_context(|| self.log_tails())
     }
 
-    /// How the cluster is, for the checker: so many grants were made anew since all faults were removed at `healed`,
-    /// which may have taken so long. Nodes are asked one after the other, and a tick may come in between: so until all
-    /// say the same, or that time is over.
+    /// Returns the cluster's final state for the progress check. `healed` is when the last fault was removed, `within`
+    /// is the time allowed for recovery, and `fresh_grants` is the number of grants since.
+    ///
+    /// A tick may be applied between two status requests, so this polls until all nodes agree or `within` has elapsed.
     pub async fn wait_for_final_state(&self, healed_at: Moment, time_limit: Duration, new_grants: u64) -> Recovery {
         loop {
             let nodes = self.node_states().await;
@@ -331,8 +331,8 @@ impl Cluster {
         nodes
     }
 
-    /// Waits until all running nodes have applied what any of them had applied when this began, and name one leader.
-    /// Under clients at work this comes to an end sooner than [`Cluster::wait_until_all_applied`].
+    /// Waits until all running nodes report the same leader and have reached the highest applied index seen at the
+    /// start. Under load, this returns sooner than [`Cluster::wait_until_all_applied`].
     pub async fn wait_until_caught_up(&self) -> Result<u64> {
         let target = tokio::sync::OnceCell::new();
         let caught_up = || async {
@@ -367,11 +367,11 @@ impl Cluster {
         bail!("no leader within {CLUSTER_TIMEOUT:?}")
     }
 
-    /// Cuts the power of these nodes, all at once: their processes are killed, and what they had not synced is gone.
-    /// They are not started again.
+    /// Simulates a simultaneous power cut: kills the nodes and discards their unsynced writes. Does not restart them.
     ///
     /// # Panics
-    /// When the cluster was not started with disks.
+    ///
+    /// Panics if the cluster was started without disks.
     pub fn power_cut(&mut self, ids: &[u64]) -> Result<()> {
         for id in ids {
             self.node_mut(*id).send_kill()?;
@@ -388,7 +388,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the process of one of these nodes has ended by itself, or something else holds.
+    /// Waits until one of the given nodes exits on its own or `condition` returns a value.
     pub async fn wait_for_exit_or<T, F: Future<Output = Option<T>>>(
         &mut self,
         ids: &[u64],
@@ -411,7 +411,7 @@ impl Cluster {
         }
     }
 
-    /// Ends all nodes in an orderly way, and reads their logs, except that of a node which is `gone`.
+    /// Shuts down all nodes gracefully and reads their Raft logs, except that of `excluded`.
     pub fn stop_and_dump(&mut self, excluded: Option<u64>) -> Result<Vec<NodeLog>> {
         for node in self.nodes.values_mut() {
             node.resume();
@@ -426,7 +426,7 @@ impl Cluster {
         Ok(logs)
     }
 
-    /// The last words of every node, for an error.
+    /// Returns the end of every node's output, for error messages.
     #[must_use]
     pub fn log_tails(&self) -> String {
         self.nodes.values().map(|node| format!("--- node {}\n{}\n", node.id(), node.log_tail())).collect()

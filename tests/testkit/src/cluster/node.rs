@@ -1,4 +1,4 @@
-//! One node: a process of the real binary, its folder, its ports, its output.
+//! A single node: its process, data directory, ports and output.
 
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::disk::Disk;
 use crate::dump::NodeLog;
 use crate::failpoints::{FAILPOINTS_ENV_VAR, FailpointClient};
 
-/// How long an orderly end may take.
+/// How long a graceful shutdown may take.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 const LOG_TAIL_LINES: usize = 40;
 
@@ -33,11 +33,10 @@ pub struct Node {
     redis_port: Option<u16>,
     child: Option<Child>,
     stopped: bool,
-    /// Failpoints that its process is started with, see [`Node::add_startup_failpoint`].
+    /// See [`Node::add_startup_failpoint`].
     startup_failpoints: Vec<(String, String)>,
-    /// More words of its command line.
     extra_args: Vec<String>,
-    /// What its data folder lies on, if that is a disk of its own. Goes after the process.
+    /// The dedicated disk that holds the data directory, if any. Dropped after the process is killed.
     disk: Option<Disk>,
 }
 
@@ -69,122 +68,117 @@ impl Node {
         })
     }
 
-    /// A new node of the same binary and settings, beside this one.
+    /// Creates another node with the same binary, settings and parent directory.
     pub(super) fn new_sibling(&self, id: u64) -> Result<Self> {
         let dir = self.log.parent().context("its log is in a folder")?;
         Self::new(&self.binary, dir, id, free_port()?, &self.peers, self.config.clone())
     }
 
-    /// From its next start on peers reach it at another port.
+    /// Assigns a new peer port, effective from the next start.
     pub(super) fn change_peer_port(&mut self) -> Result<()> {
         self.peer_port = free_port()?;
         Ok(())
     }
 
-    /// From its next start on clients reach it at another port.
+    /// Assigns a new client port, effective from the next start.
     pub(super) fn change_client_port(&mut self) -> Result<()> {
         self.client_port = free_port()?;
         Ok(())
     }
 
-    /// From its next start on it has these peers in its settings.
+    /// Sets the peer list, effective from the next start.
     pub(super) fn set_peers(&mut self, peers: &str) {
         peers.clone_into(&mut self.peers);
     }
 
-    /// From its next start on its command line has these words, too.
+    /// Sets extra command-line arguments, effective from the next start.
     pub fn set_extra_args(&mut self, args: &[&str]) {
         self.extra_args = args.iter().map(ToString::to_string).collect();
     }
 
-    /// Its data folder lies on that disk from now on. It has not been started yet.
+    /// Places the data directory on `disk`. Must be called before the first start.
     pub(super) fn attach_disk(&mut self, disk: Disk) {
         self.data_dir = disk.path().join("data");
         self.disk = Some(disk);
     }
 
-    /// The disk that its data folder lies on.
+    /// Returns the disk that holds the data directory.
     ///
     /// # Panics
-    /// When the cluster was not started with disks.
+    ///
+    /// Panics if the cluster was started without disks.
     pub fn disk_mut(&mut self) -> &mut Disk {
         self.disk.as_mut().expect("ClusterOptions.disks gives every node one")
     }
 
-    /// The failpoints of its process; the cluster was started with the binary that has them.
+    /// Returns a client for the node's failpoints. The cluster must use the binary built with failpoints.
     #[must_use]
     pub fn failpoints(&self) -> FailpointClient {
         FailpointClient::new(self.http_address())
     }
 
-    /// From its next start on a failpoint does this from the first moment, see [`Failpoints::set`].
+    /// Enables a failpoint at startup, effective from the next start. See [`FailpointClient::set`].
     pub fn add_startup_failpoint(&mut self, name: &str, action: &str) {
         self.startup_failpoints.push((name.to_owned(), action.to_owned()));
     }
 
-    /// From its next start on it has no failpoint armed.
     pub fn clear_startup_failpoints(&mut self) {
         self.startup_failpoints.clear();
     }
 
-    /// Its id.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// Where clients connect.
     #[must_use]
     pub fn client_address(&self) -> String {
         format!("127.0.0.1:{}", self.client_port)
     }
 
-    /// Where peers connect.
     #[must_use]
     pub fn peer_address(&self) -> String {
         format!("127.0.0.1:{}", self.peer_port)
     }
 
-    /// Where health is asked for.
     #[must_use]
     pub fn http_address(&self) -> String {
         format!("127.0.0.1:{}", self.http_port)
     }
 
-    /// From its next start on it listens for Redis clients.
+    /// Enables the Redis API, effective from the next start.
     pub(super) fn enable_redis(&mut self) -> Result<()> {
         self.redis_port = Some(free_port()?);
         Ok(())
     }
 
-    /// Where Redis clients connect.
+    /// Returns the address of the Redis listener.
     ///
     /// # Panics
-    /// When the cluster was not started with that door.
+    ///
+    /// Panics if the cluster was started without the Redis API.
     #[must_use]
     pub fn redis_address(&self) -> String {
         format!("127.0.0.1:{}", self.redis_port.expect("ClusterOptions.redis opens the door"))
     }
 
-    /// Its data folder.
     #[must_use]
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// Its process id while it runs.
+    /// Returns the process id, or `None` if the node is not running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Whether it runs and is not stopped by SIGSTOP.
+    /// Returns whether the process is running and not paused by SIGSTOP.
     #[must_use]
     pub fn is_responsive(&self) -> bool {
         self.child.is_some() && !self.stopped
     }
 
-    /// Starts the process.
     pub fn start(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs already", self.id);
         let output = OpenOptions::new().create(true).append(true).open(&self.log)?;
@@ -212,12 +206,12 @@ impl Node {
         Ok(())
     }
 
-    /// kill -9, without waiting.
+    /// Sends SIGKILL without waiting for the process to exit.
     pub(super) fn send_kill(&mut self) -> Result<()> {
         self.child.as_mut().map_or(Ok(()), Child::kill).context("it cannot be killed")
     }
 
-    /// kill -9, and waits for the process to be gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
             child.kill()?;
@@ -227,7 +221,7 @@ impl Node {
         Ok(())
     }
 
-    /// SIGTERM, and waits for an orderly end. A process that takes too long is killed, and that is an error.
+    /// Sends SIGTERM and waits for a graceful shutdown. On timeout, kills the process and returns an error.
     pub fn terminate(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         send_signal(&child, Signal::TERM)?;
@@ -243,8 +237,8 @@ impl Node {
         Ok(())
     }
 
-    /// SIGSTOP: the process freezes where it is. Returns once all its threads have stopped: on a busy machine they run
-    /// on until the one that takes the signal gets a processor.
+    /// Sends SIGSTOP and waits until all threads have stopped. On a busy machine, they keep running until the thread
+    /// that handles the signal is scheduled.
     pub fn pause(&mut self) -> Result<()> {
         let child = self.child.as_ref().with_context(|| format!("node {} does not run", self.id))?;
         send_signal(child, Signal::STOP)?;
@@ -255,36 +249,36 @@ impl Node {
         Ok(())
     }
 
-    /// SIGCONT, if it was stopped.
+    /// Sends SIGCONT if the process is paused.
     pub fn resume(&mut self) {
         if let Some(child) = self.child.as_ref().filter(|_| self.stopped) {
-            // A process that has ended cannot be continued, and need not.
+            // Signaling fails harmlessly if the process has already exited.
             let _ = send_signal(child, Signal::CONT);
         }
         self.stopped = false;
     }
 
-    /// Throws its data away. It must not run.
+    /// Removes the data directory. The node must not be running.
     pub fn wipe(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs", self.id);
         fs::remove_dir_all(&self.data_dir)?;
         Ok(())
     }
 
-    /// How the process ended, if it did by itself.
+    /// Returns the exit status if the process has exited on its own.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
         Some(status)
     }
 
-    /// All that it wrote to its standard output and error so far.
+    /// Returns everything that the node has written to stdout and stderr.
     #[must_use]
     pub fn log_text(&self) -> String {
         fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
-    /// The end of [`Node::log_text`].
+    /// Returns the last lines of [`Node::log_text`].
     #[must_use]
     pub fn log_tail(&self) -> String {
         let text = self.log_text();
@@ -296,12 +290,12 @@ impl Node {
         self.log_text().to_lowercase().contains("address already in use")
     }
 
-    /// Its log as `leasehold debug log` prints it. It must not run.
+    /// Reads the Raft log with `leasehold debug log`. The node must not be running.
     pub fn dump_log(&self) -> Result<NodeLog> {
         self.dump_log_deduplicated(&[])
     }
 
-    /// The same; what these logs of other nodes have already is not kept twice.
+    /// Like `dump_log`, but shares identical entries with `others` to save memory.
     pub fn dump_log_deduplicated(&self, others: &[NodeLog]) -> Result<NodeLog> {
         ensure!(self.child.is_none(), "node {} runs", self.id);
         let path = self.log.with_extension("dump");
@@ -316,7 +310,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Nothing can be done about a process that cannot be killed.
+        // There is no way to recover if the kill fails.
         let _ = self.kill();
     }
 }

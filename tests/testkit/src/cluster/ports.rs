@@ -1,4 +1,4 @@
-//! Ports for nodes that are started and started again.
+//! Allocates ports that stay available across node restarts.
 
 use std::collections::HashSet;
 use std::net::TcpListener;
@@ -7,13 +7,13 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, bail};
 use rand::Rng;
 
-/// Below what Linux gives to outgoing connections: while a node is down nobody gets its port by chance.
+/// Below Linux's ephemeral port range, so that an outgoing connection cannot take a node's port while the node is down.
 const PORT_RANGE: std::ops::Range<u16> = 12_000..32_000;
 const ATTEMPTS_MAX: usize = 1_000;
 
 static ALLOCATED_PORTS: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
 
-/// A port of loopback that nobody listens on, and that this process has not given out before.
+/// Returns an unused loopback port that this process has not allocated before.
 pub fn free_port() -> Result<u16> {
     let mut allocated = ALLOCATED_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let allocated = allocated.get_or_insert_default();

@@ -1,4 +1,4 @@
-//! A TCP proxy in front of a node, which a test can cut, disconnect or slow down.
+//! A TCP proxy in front of a node, with which a test can partition, disconnect or delay its traffic.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,33 +12,33 @@ use tokio::task::JoinHandle;
 
 use crate::clock::Moment;
 
-/// Bytes that are carried at a time.
+/// Size of the read buffer.
 const CHUNK_BYTES: usize = 16 << 10;
 const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 
-/// Listens on loopback and carries bytes to and from one address. Cut, it carries nothing and says nothing, as a
-/// network does that loses every packet: connections stay open and are silent.
+/// Listens on loopback and forwards traffic to and from one address. While cut, it behaves like a network that drops
+/// every packet: connections stay open but carry no data.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
     cut: watch::Sender<bool>,
-    /// Each open connection has a receiver, and ends at the next change.
+    /// Each open connection holds a receiver and closes at the next notification.
     disconnect: watch::Sender<()>,
     accept_task: JoinHandle<()>,
 }
 
 impl Proxy {
-    /// Begins to carry.
+    /// Starts a proxy for `target` with no added latency.
     pub async fn start(target: String) -> io::Result<Self> {
         Self::start_with_latency(target, Duration::ZERO).await
     }
 
-    /// The same, with a round trip. Connecting takes one round trip, as TCP's handshake does.
+    /// Starts a proxy that adds `round_trip` of latency. Connecting takes one round trip, like a TCP handshake.
     pub async fn start_with_latency(target: String, round_trip: Duration) -> io::Result<Self> {
         Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), target, round_trip).await
     }
 
-    /// The same, listening on a given address.
+    /// Like `start_with_latency`, but listens on the given address.
     pub async fn start_at(listen: SocketAddr, target: String, round_trip: Duration) -> io::Result<Self> {
         let listener = TcpListener::bind(listen).await?;
         let address = listener.local_addr()?;
@@ -59,18 +59,18 @@ impl Proxy {
         Ok(Self { address, cut, disconnect, accept_task })
     }
 
-    /// Where the client connects instead.
+    /// Returns the address that clients should connect to instead of the target.
     #[must_use]
     pub fn address(&self) -> String {
         self.address.to_string()
     }
 
-    /// From now on nothing passes, in either direction.
+    /// Stops forwarding in both directions.
     pub fn cut(&self) {
         self.cut.send_replace(true);
     }
 
-    /// Connections from now on pass again; those that were cut are reset.
+    /// Resumes forwarding for new connections and resets those that were cut.
     pub fn heal(&self) {
         self.cut.send_replace(false);
     }
@@ -100,7 +100,7 @@ async fn proxy_connection(
     let mut was_cut = cut.clone();
     let forwarding = async {
         sleep_if_nonzero(round_trip).await;
-        // One that comes while the wire is cut hears nothing at all.
+        // A connection accepted while the proxy is cut succeeds but receives no data.
         let upstream = TcpStream::connect(target).await?;
         downstream.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
@@ -114,7 +114,7 @@ async fn proxy_connection(
         io::Result::Ok(())
     };
     let reset = async {
-        // A wire that was cut and healed is another wire.
+        // Close the connection once a cut is healed.
         if was_cut.wait_for(|cut| *cut).await.is_ok() {
             let _healed = was_cut.wait_for(|cut| !*cut).await;
         }
@@ -145,7 +145,7 @@ async fn forward(
     let writing = async move {
         while let Some((read_at, chunk)) = in_flight.recv().await {
             sleep_if_nonzero(delay.saturating_sub(read_at.elapsed())).await;
-            // What was read before a cut and not passed on is lost with it.
+            // Data that was read but not yet forwarded is lost when the proxy is cut.
             if cut.wait_for(|cut| !*cut).await.is_err() {
                 break;
             }

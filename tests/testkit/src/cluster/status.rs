@@ -1,4 +1,4 @@
-//! Asks nodes how they are, and waits for conditions.
+//! Fetches node status and polls for conditions.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,33 +11,31 @@ use tonic::transport::Endpoint;
 
 use crate::clock::Moment;
 
-/// How long a node has to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two looks at a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Asks for the cluster's state.
+/// A client for the cluster status RPC.
 #[derive(Debug)]
 pub struct StatusClient;
 
 impl StatusClient {
-    /// What the node at `address` says; None when it doesn't answer.
+    /// Returns the status reported by the node at `address`, or `None` if it does not respond.
     pub async fn fetch(address: &str) -> Option<StatusResponse> {
         Self::fetch_with_dialer(&Dialer::tcp(), address).await
     }
 
-    /// The same over a connection that this opens.
+    /// Like `fetch`, but connects through `dialer`.
     pub async fn fetch_with_dialer(dialer: &Dialer, address: &str) -> Option<StatusResponse> {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
         let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
-        // A handshake has no bound of its own.
+        // The handshake has no timeout of its own.
         let channel = tokio::time::timeout(RESPONSE_TIMEOUT, dialer.connect(&endpoint)).await.ok()?.ok()?;
         let response = ClusterServiceClient::new(channel).status(StatusRequest::default()).await.ok()?;
         Some(response.into_inner())
     }
 }
 
-/// Looks until the condition holds, at most `patience` long.
+/// Calls `poll` until it returns a value. Fails after `timeout`.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(
     timeout: Duration,
     condition: &str,
@@ -55,7 +53,6 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// Between two looks.
 pub(super) async fn sleep_poll_interval() {
     tokio::time::sleep(POLL_INTERVAL).await;
 }

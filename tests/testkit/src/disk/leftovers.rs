@@ -1,4 +1,4 @@
-//! Disks of processes that died before they could remove them.
+//! Removes disks left behind by processes that died before cleaning up.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -9,14 +9,14 @@ use rustix::process::{Pid, test_kill_process};
 
 use super::tools::run;
 
-/// Begin of the names of the folders of disks; the owner's process id and the disk's name follow.
+/// Prefix of disk directory names. It is followed by the owner's pid and the disk name.
 const DIR_PREFIX: &str = "leasehold-disk-";
 
 pub(super) fn dir_name(name: &str) -> String {
     format!("{DIR_PREFIX}{}-{name}", std::process::id())
 }
 
-/// Unmounts and removes the disks of processes that are gone, wherever they are mounted. Several may do so at once.
+/// Unmounts and removes the disks of exited processes, wherever they are mounted. Safe to call concurrently.
 pub fn remove_leftover_disks() -> Result<()> {
     for mount in ext4_mounts()? {
         let Some(dir) = mount.parent().filter(|dir| owner_pid(dir).is_some_and(has_exited)) else { continue };
@@ -29,13 +29,13 @@ pub fn remove_leftover_disks() -> Result<()> {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
             _ => {}
         }
-        // The temporary folder that it lay in, should nothing else be in there.
+        // Also remove the enclosing temporary directory if it is now empty.
         let _in_use = dir.parent().map(fs::remove_dir);
     }
     Ok(())
 }
 
-/// Where ext4 file systems are mounted.
+/// Returns the mount points of all ext4 file systems.
 fn ext4_mounts() -> Result<Vec<PathBuf>> {
     let text = fs::read_to_string("/proc/self/mounts")?;
     let mount_points = text.lines().filter_map(|line| {

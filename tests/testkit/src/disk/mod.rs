@@ -1,12 +1,11 @@
-//! Disks of one node: a file system of its own, that can lose what was not synced, or be full.
+//! Per-node file systems that can lose unsynced writes or run out of space.
 //!
-//! A [`Disk`] is an ext4 in an image file, mounted through a loop device; that needs root. Cutting its power shuts the
-//! file system down without writing its journal or anything else that is still in memory, then mounts the image again:
-//! what the nodes did not fsync is gone, as it would be on a machine that lost power.
+//! A [`Disk`] is an ext4 image mounted through a loop device, which requires root. A power cut shuts the file system
+//! down without flushing the journal or any other cached data, then remounts the image. Anything that the node did not
+//! fsync is lost, as after a real power failure.
 //!
-//! Whoever runs nodes in network namespaces must not start them through `ip netns exec`: that gives each a mount
-//! namespace of its own, whose copy of the mount keeps the dead file system alive. `nsenter --net=/run/netns/NAME` does
-//! not.
+//! Do not start nodes with `ip netns exec`: it gives each process its own mount namespace, whose copy of the mount
+//! keeps the dead file system alive. Use `nsenter --net=/run/netns/NAME` instead.
 
 mod leftovers;
 mod tools;
@@ -23,88 +22,89 @@ use anyhow::{Context, Result, ensure};
 use crate::clock::Moment;
 use tools::run;
 
-/// What the log, its checkpoint and snapshots of a test take, several times over.
+/// Several times the space that a test needs for its log, checkpoint and snapshots.
 pub const DISK_BYTES_DEFAULT: u64 = 192 << 20;
-/// Room that [`Disk::fill`] can leave nothing of within reason.
+/// Name of the file with which [`Disk::fill`] consumes space.
 const FILLER_FILE: &str = "filling";
-/// How long the kernel may hold on to a file system whose last process has just died.
+/// How long the kernel may keep a file system busy after its last user has exited.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A mounted file system of one node. Unmounted and removed on drop; processes that use it must have ended by then.
+/// One node's mounted file system. It is unmounted and removed on drop, so all processes that use it must have exited
+/// by then.
 #[derive(Debug)]
 pub struct Disk {
-    /// Image, mount point; named after this process, so that a later one can tell it from its own.
+    /// Contains the image and the mount point. The name includes this process's pid, so that a later process can detect
+    /// leftovers.
     dir: PathBuf,
     mounted: bool,
 }
 
 impl Disk {
-    /// Makes a file system of that size and mounts it. `folder` may lie anywhere; `name` is unique within it.
-    /// Left-overs of dead processes are removed first. Blocks.
+    /// Creates and mounts a file system of the given size under `dir`, in which `name` must be unique. First removes
+    /// disks left behind by dead processes. Blocks the calling thread.
     pub fn create(dir: &Path, name: &str, bytes: u64) -> Result<Self> {
         remove_leftover_disks()?;
         let dir = dir.join(leftovers::dir_name(name));
         fs::create_dir_all(dir.join("mount"))?;
-        let mut disk = Self { dir: dir, mounted: false };
+        let mut disk = Self { dir, mounted: false };
         fs::File::create(disk.image_path())?.set_len(bytes)?;
-        // No time is spent on what a short life does not need; the journal is what power cuts are about, so it stays.
+        // Skip setup that a short-lived file system does not need. Keep the journal, which matters for power cuts.
         let options = ["-q", "-F", "-m", "0", "-O", "^resize_inode", "-E", "lazy_itable_init=1,nodiscard"];
         run("mkfs.ext4", options.iter().map(AsRef::as_ref).chain([disk.image_path().as_os_str()]))?;
         disk.mount()?;
         Ok(disk)
     }
 
-    /// The root of the file system. ext4 has a folder of its own there, `lost+found`: a node's data folder goes into a
-    /// folder below.
+    /// Returns the root of the file system. ext4 puts `lost+found` there, so use a subdirectory as a node's data
+    /// directory.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.dir.join("mount")
     }
 
-    /// What was written and not synced is lost. All processes that use it must have been killed: call this right after,
-    /// before the kernel writes anything by itself. Then it is mounted again, as after a reboot. Blocks.
+    /// Discards unsynced writes and remounts the disk, as after a reboot. Call this immediately after killing all
+    /// processes that use the disk, before the kernel starts writeback. Blocks the calling thread.
     pub fn power_cycle(&mut self) -> Result<()> {
         self.cut_power()?;
         self.restore_power()
     }
 
-    /// The first half of [`Disk::power_cut`]: nothing reaches the disk from now on, and what uses it gets errors. For
-    /// several disks at once: cut all, then restore all.
+    /// Performs the first half of [`Disk::power_cycle`]: no further writes reach the disk, and I/O fails. To
+    /// power-cycle several disks simultaneously, cut all of them before restoring any.
     pub fn cut_power(&mut self) -> Result<()> {
         tools::shut_down_file_system(&self.path())
     }
 
-    /// The second half.
+    /// Performs the second half of `power_cycle`: remounts the disk.
     pub fn restore_power(&mut self) -> Result<()> {
         self.unmount()?;
         self.mount()
     }
 
-    /// Leaves `bytes` free, at most. Undone by [`Disk::remove_filler`]. Blocks.
+    /// Fills the disk until at most `bytes` are free. Undone by [`Disk::remove_filler`]. Blocks the calling thread.
     pub fn fill(&self, bytes: u64) -> Result<()> {
         let stat = rustix::fs::statvfs(self.path())?;
         let free = stat.f_bavail * stat.f_frsize;
         let file = fs::OpenOptions::new().create(true).append(true).open(self.path().join(FILLER_FILE))?;
         let length = file.metadata()?.len();
         let filler_bytes = free.saturating_sub(bytes);
-        // One file's blocks, without writing them.
+        // Allocate the blocks without writing them.
         rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), length, filler_bytes.max(1))
             .or_else(|error| if error == rustix::io::Errno::NOSPC { Ok(()) } else { Err(error) })?;
         Ok(())
     }
 
-    /// Removes what [`Disk::fill`] put there.
+    /// Frees the space consumed by [`Disk::fill`].
     pub fn remove_filler(&self) -> Result<()> {
         let path = self.path().join(FILLER_FILE);
-        // Emptied first: a removed file keeps its blocks while anybody has it open, and a child that another thread
-        // starts has every file of this process open until it becomes its program.
+        // Truncate first, because an unlinked file keeps its blocks while it is open. A child forked by another thread
+        // holds all of this process's descriptors until it calls exec.
         match fs::OpenOptions::new().write(true).truncate(true).open(&path).and_then(|_| fs::remove_file(&path)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }
     }
 
-    /// Bytes that can still be written.
     pub fn free_bytes(&self) -> Result<u64> {
         let stat = rustix::fs::statvfs(self.path())?;
         Ok(stat.f_bavail * stat.f_frsize)
@@ -116,7 +116,7 @@ impl Disk {
 
     fn mount(&mut self) -> Result<()> {
         ensure!(!self.mounted, "{} is mounted", self.path().display());
-        // A loop device that goes with the mount.
+        // The loop device is released automatically on unmount.
         run(
             "mount",
             [

@@ -1,4 +1,4 @@
-//! The programs of the machine that disks are made with, and whether they are there.
+//! Runs the system tools that manage disks, and checks that they are available.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -9,11 +9,11 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{DISK_BYTES_DEFAULT, Disk};
 
-/// Set to `1`, it makes a test fail that has no disks to work with, instead of skipping it.
+/// If this variable is `1`, a test that needs disks fails instead of being skipped when they are unavailable.
 pub const REQUIRED_ENV_VAR: &str = "LEASEHOLD_DISKS_REQUIRED";
 
-/// What shuts a file system down without a word to its journal: EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
-/// There is no safe call for it, so a program does it that the machine has.
+/// Alternative commands that shut down a file system without flushing its journal (EXT4_IOC_SHUTDOWN with
+/// EXT4_GOING_FLAGS_NOLOGFLUSH). There is no safe Rust wrapper for this ioctl, so an external program issues it.
 const SHUTDOWN_COMMANDS: [(&str, &[&str]); 3] = [
     (
         "python3",
@@ -28,12 +28,14 @@ const SHUTDOWN_COMMANDS: [(&str, &[&str]); 3] = [
 
 static AVAILABLE: OnceLock<Result<(), String>> = OnceLock::new();
 
-/// Whether disks can be made and cut here: tried once, with a small one.
+/// Checks that disks can be created and power-cycled on this machine. Probes once with a small disk and caches the
+/// result.
 pub fn check_available() -> Result<(), String> {
     AVAILABLE.get_or_init(|| probe().map_err(|error| format!("{error:#}"))).clone()
 }
 
-/// True where there are no disks, having said so loudly; an error where [`REQUIRED_ENV_VAR`] says that they must be there.
+/// Reports `test` as skipped and returns `true` if disks are unavailable. Returns an error instead if
+/// [`REQUIRED_ENV_VAR`] is `1`.
 pub fn skip_without_disks(test: &str) -> Result<bool> {
     let Err(reason) = check_available() else { return Ok(false) };
     if std::env::var(REQUIRED_ENV_VAR).is_ok_and(|required| required == "1") {
@@ -57,7 +59,7 @@ fn probe() -> Result<()> {
     Ok(())
 }
 
-/// Nothing more is written to the file system that is mounted there.
+/// Stops all further writes to the file system mounted at `mount`.
 pub(super) fn shut_down_file_system(mount: &Path) -> Result<()> {
     let mut errors = Vec::new();
     for (program, arguments) in SHUTDOWN_COMMANDS {
@@ -69,9 +71,9 @@ pub(super) fn shut_down_file_system(mount: &Path) -> Result<()> {
     bail!("{} cannot be shut down: {}", mount.display(), errors.join("; "))
 }
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 pub(super) fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a OsStr>) -> Result<()> {
-    // Where a login shell without root's paths started this.
+    // The caller's `PATH` may lack the sbin directories.
     let path = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin:/sbin";
     let mut command = Command::new(program);
     command.args(arguments).env("PATH", path).stdin(Stdio::null()).stdout(Stdio::null());

@@ -1,8 +1,8 @@
-//! What shows that Leasehold is correct and takes too long for every commit: [`parts`], each cut into [`Slice`]s of a
-//! few minutes.
+//! Correctness tests that are too slow to run on every commit. Each of the [`long_tiers`] is divided into [`Slice`]s of
+//! a few minutes.
 //!
-//! CI runs one slice for each commit, [`of_commit`]; the program `evidence` runs all, or some by name, and goes on
-//! where it stopped: what was found of which sources is in [`SliceResults`].
+//! CI runs one slice per commit ([`slice_for_commit`]). The `evidence` program runs all slices or a named subset. It
+//! stores the results for the current sources in [`SliceResults`], so that it can resume where it stopped.
 
 mod plan;
 mod results;

@@ -1,54 +1,52 @@
-//! What there is to run, cut into slices. One that CI runs should take about a minute on two cores. Those that need a
-//! build of their own take longer.
+//! Defines the long tiers and their slices. A slice that runs in CI should take about a minute on two cores, or longer
+//! if it needs its own build.
 
 use anyhow::Result;
 use leasehold_model_check::scenarios::{ScenarioSize, all};
 
 use crate::seeded::load_patches;
 
-/// One kind of evidence.
+/// One kind of long-running test.
 #[derive(Debug)]
 pub struct LongTier {
-    /// How it is called on the command line.
+    /// The name used on the command line.
     pub name: &'static str,
-    /// What is run for each commit in turn.
+    /// CI rotates through these, one per commit.
     pub slices: Vec<Slice>,
 }
 
-/// Some minutes of it.
+/// A portion of a tier that takes a few minutes.
 #[derive(Debug)]
 pub struct Slice {
-    /// Its part's name, and its own.
+    /// The name in the form `tier/slice`.
     pub name: String,
-    /// What is run, one after the other, until one fails.
+    /// Run in order until one fails.
     pub steps: Vec<SliceStep>,
-    /// Whether it is one of those that CI runs in turn. The others take too long, or more memory than CI has.
+    /// Whether the slice is part of the CI rotation. Other slices need too much time or memory for CI.
     pub runs_in_ci: bool,
 }
 
-/// Something to run.
+/// A command in a slice.
 #[derive(Debug)]
 pub enum SliceStep {
-    /// Cargo, with these words.
+    /// Runs cargo with these arguments.
     Cargo(Vec<String>),
-    /// A program of this workspace that was built before, with these words.
+    /// Runs a previously built workspace program with these arguments.
     Program(&'static str, Vec<String>),
-    /// A script, by its path in the workspace.
+    /// Runs a script, given by its path in the workspace.
     Script(&'static str, Vec<String>),
 }
 
-/// Seeds of the simulation in all, and in a slice. Each is run twice, and the runs are compared.
+/// Total number of simulation seeds. Each seed is run twice, and the two runs are compared.
 const SEEDS: u64 = 2000;
 const SEEDS_PER_SLICE: u64 = 10;
-/// Short runs of real faults: slices, and runs in each.
+/// Number of slices of short chaos runs.
 const CHAOS_SLICES: u64 = 100;
 const CHAOS_RUNS_PER_SLICE: u64 = 4;
-/// Planted bugs in a slice.
 const PATCHES_PER_SLICE: usize = 2;
-/// Seconds that the fuzz targets of a slice have together.
+/// Total time for all fuzz targets of a slice.
 const FUZZ_SECONDS: &str = "60";
 
-/// All of it.
 pub fn long_tiers() -> Result<Vec<LongTier>> {
     Ok(vec![
         simulation_tier(),
@@ -64,8 +62,8 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
     ])
 }
 
-/// The slice for the commit that so many led to: each part in its turn, and of each part slice after slice, so that all
-/// come round.
+/// Returns the slice that CI runs for a commit, given its commit count. Rotates through the tiers and through the
+/// slices of each tier, so that every CI slice eventually runs.
 #[must_use]
 pub fn slice_for_commit(tiers: &[LongTier], commit_count: usize) -> &Slice {
     let tier = &tiers[commit_count % tiers.len()];
@@ -81,7 +79,7 @@ fn slice(tier: &str, name: &str, steps: Vec<SliceStep>) -> Slice {
     Slice { name: format!("{tier}/{name}"), steps, runs_in_ci: true }
 }
 
-/// Programs are built as the tests are: so they share all other people's crates.
+/// Builds with `--workspace`, like the tests, so that the compiled dependencies are shared.
 fn build_step(programs: &str) -> SliceStep {
     SliceStep::Cargo(split_args(&format!("build --locked --workspace {programs}")))
 }
@@ -95,7 +93,7 @@ fn simulation_tier() -> LongTier {
             vec![build_step("--bin sim"), SliceStep::Program("sim", split_args(&run))],
         )
     });
-    // Long enough for the cluster to forget holds.
+    // Long enough for the cluster to discard its records of old holds.
     let long = split_args("--seeds 4 --seed 6 --steps 75000 --clients 1 --once");
     let long = slice("simulation", "long", vec![build_step("--bin sim"), SliceStep::Program("sim", long)]);
     LongTier { name: "simulation", slices: slices.chain([long]).collect() }
@@ -114,16 +112,16 @@ fn seeded_bugs_tier() -> Result<LongTier> {
     Ok(LongTier { name: "seeded-bugs", slices })
 }
 
-/// Slices of the sweep of failpoints: each takes the tests that have one of these words in their names.
+/// Slices of the failpoint sweep, each with its name and its space-separated test name filters.
 const FAILPOINT_TEST_FILTERS: [(&str, &str); 8] = [
     ("serving-odd", "serving_node_odd"),
     ("serving-even", "serving_node_even"),
-    ("elections", "election cutting_the_log_back damaged every_failpoint"),
+    ("elections", "election log_truncation corrupt every_failpoint"),
     ("clusters", "new_cluster"),
-    ("members", "joining_again of_a_restore"),
+    ("members", "rejoin during_restore"),
     ("snapshots", "snapshot"),
-    ("starts", "start_and_of_a_stop disk"),
-    ("power-cuts", "power_cut written_anew"),
+    ("starts", "startup_and_shutdown disk"),
+    ("power-cuts", "power_cut compaction"),
 ];
 
 fn failpoints_tier() -> LongTier {

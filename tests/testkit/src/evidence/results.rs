@@ -1,4 +1,4 @@
-//! What was found, slice by slice, kept in a file while the sources stay the same.
+//! Stores slice results in a file. They remain valid until the sources change.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,29 +8,27 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-/// What came of a slice.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SliceOutcome {
-    /// Whether nothing was wrong.
     pub passed: bool,
-    /// How long it took, with what it had to build.
+    /// Duration, including build time.
     pub seconds: f64,
 }
 
-/// The outcomes of the slices that were run on the same sources, by the names of the slices.
+/// The outcomes of all slices that were run on the same sources.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct SliceResults {
-    /// See [`sources`].
+    /// See [`source_fingerprint`].
     pub fingerprint: String,
-    /// By name.
+    /// Keyed by slice name.
     pub outcomes: BTreeMap<String, SliceOutcome>,
     #[serde(skip)]
     path: PathBuf,
 }
 
 impl SliceResults {
-    /// Reads what the file at `path` says of these sources. What it says of others is forgotten with the next
-    /// [`SliceResults::add`].
+    /// Reads the results for the given sources from `path`. Results for other sources are ignored, and the next
+    /// [`SliceResults::record`] overwrites them.
     pub fn read(path: &Path, sources: &str) -> Result<Self> {
         let stored = match fs::read(path) {
             Ok(text) => serde_json::from_slice::<Self>(&text)
@@ -42,7 +40,7 @@ impl SliceResults {
         Ok(Self { fingerprint: sources.to_owned(), outcomes, path: path.to_owned() })
     }
 
-    /// Adds one, and writes the file.
+    /// Records an outcome and saves the file.
     pub fn record(&mut self, slice: &str, outcome: SliceOutcome) -> Result<()> {
         self.outcomes.insert(slice.to_owned(), outcome);
         let temporary = self.path.with_extension("new");
@@ -51,14 +49,13 @@ impl SliceResults {
         Ok(())
     }
 
-    /// Whether the slice was run and passed.
     #[must_use]
     pub fn has_passed(&self, slice: &str) -> bool {
         self.outcomes.get(slice).is_some_and(|outcome| outcome.passed)
     }
 }
 
-/// Names the sources in `workspace`: their commit, and a checksum of what was changed since.
+/// Identifies the sources in `workspace` by their commit and a checksum of any uncommitted changes.
 pub fn source_fingerprint(workspace: &Path) -> Result<String> {
     let git = |args: &[&str]| -> Result<Vec<u8>> {
         let output = Command::new("git").args(args).current_dir(workspace).output().context("git does not start")?;

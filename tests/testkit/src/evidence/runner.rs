@@ -1,4 +1,4 @@
-//! Runs one slice, with its output in a file.
+//! Runs one slice and writes its output to a file.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -10,11 +10,11 @@ use tokio::process::Command;
 use super::{Slice, SliceOutcome, SliceStep};
 use crate::child::{cargo_command, run_with_timeout};
 
-/// No step of a slice takes so long, if it does not hang.
+/// A step that takes longer is considered hung.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Runs the steps one after the other, until one fails. `built` is the folder that cargo puts programs into; `log` gets
-/// the output.
+/// Runs the steps in order until one fails, writing their output to `log`. `bin_dir` is cargo's output directory for
+/// executables.
 pub async fn run_slice(slice: &Slice, workspace: &Path, bin_dir: &Path, log: &Path) -> Result<SliceOutcome> {
     if let Some(dir) = log.parent() {
         fs::create_dir_all(dir)?;

@@ -1,10 +1,10 @@
-//! What was run and what is left, as a table.
+//! Formats a summary table of completed and remaining slices.
 
 use comfy_table::{Table, presets};
 
 use super::{LongTier, SliceResults};
 
-/// One line for each part, for a terminal.
+/// Returns a table for the terminal with one row per tier.
 #[must_use]
 pub fn summary_table(tiers: &[LongTier], results: &SliceResults) -> String {
     let mut table = Table::new();

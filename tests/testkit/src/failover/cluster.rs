@@ -1,4 +1,4 @@
-//! Three nodes of a target on loopback.
+//! A three-node cluster of any target, on loopback.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::clock::Moment;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 
 const NODES: u64 = 3;
-/// How long a lost disk may take to heal.
+/// How long recovery from a lost disk may take.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(100);
-/// A node takes part again when it lags behind the others by no more entries.
+/// A node counts as caught up when it lags by at most this many entries.
 const LAG_MAX: u64 = 300;
-/// Between two looks at a process that is to end.
+/// Interval between checks for a process's exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A running cluster. Dropping it ends its nodes.
+/// A running cluster. Dropping it kills the nodes.
 #[derive(Debug)]
 pub struct TargetCluster {
     target: Arc<dyn Target>,
@@ -33,7 +33,7 @@ pub struct TargetCluster {
 }
 
 impl TargetCluster {
-    /// Starts the nodes with these times, or with the target's default times, and waits until all of them take part.
+    /// Starts the nodes with `timing`, or with the target's default timing, and waits until all have joined.
     pub async fn start(target: Arc<dyn Target>, timing: Option<ElectionTiming>) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("leasehold-failover-").tempdir()?;
         let specs = NodeSpec::on_loopback(dir.path(), NODES)?;
@@ -48,30 +48,29 @@ impl TargetCluster {
         Ok(cluster)
     }
 
-    /// Ids of all nodes.
     pub fn ids(&self) -> impl Iterator<Item = u64> + use<> {
         1..=NODES
     }
 
-    /// What it is called in a report.
+    /// Returns the name used in reports.
     #[must_use]
     pub fn name(&self) -> String {
         let timing = self.timing.map_or("default timing".to_owned(), |timing| timing.to_string());
         format!("{} ({timing})", self.target.display_name())
     }
 
-    /// A client of all nodes.
+    /// Connects a client that has all nodes as endpoints.
     pub async fn connect_locker<L: Locker>(&self, number: usize) -> Result<L> {
         let endpoints: Vec<String> = self.specs.iter().map(NodeSpec::client_address).collect();
         L::connect(&endpoints, &self.target.dialer(), number).await
     }
 
-    /// Waits until all nodes take part and name one leader, and returns that.
+    /// Waits until all nodes are caught up and report the same leader. Returns the leader's id.
     pub async fn wait_for_leader(&self) -> Result<u64> {
         Ok(self.wait_for_agreement().await?.0)
     }
 
-    /// The term in force, which grows with every election.
+    /// Returns the current term, which increases with every election.
     pub async fn term(&self) -> Result<u64> {
         Ok(self.wait_for_agreement().await?.1)
     }
@@ -87,18 +86,18 @@ impl TargetCluster {
         self.nodes.iter_mut().find(|node| node.spec.id == id).with_context(|| format!("there is no node {id}"))
     }
 
-    /// kill -9.
+    /// Kills a node with SIGKILL.
     pub fn kill(&mut self, id: u64) -> Result<()> {
         self.node(id)?.kill()
     }
 
-    /// Starts a node that does not run.
+    /// Starts a stopped node.
     pub fn start_node(&mut self, id: u64) -> Result<()> {
         let target = self.target.clone();
         self.node(id)?.start(&*target)
     }
 
-    /// Ends a node in an orderly way and starts it again at once, as a service manager does.
+    /// Shuts a node down gracefully and restarts it immediately, as a service manager would.
     pub async fn restart(&mut self, id: u64) -> Result<()> {
         self.node(id)?.signal(Signal::TERM)?;
         let signaled_at = Moment::now();
@@ -109,12 +108,13 @@ impl TargetCluster {
         self.start_node(id)
     }
 
-    /// Throws the data of a node away that does not run.
+    /// Deletes the data of a stopped node.
     pub fn wipe(&mut self, id: u64) -> Result<()> {
         clear_dir(&self.node(id)?.spec.data_dir)
     }
 
-    /// Starts a node that was emptied, by the steps of the target. Returns when the cluster tolerates a loss again.
+    /// Restarts a wiped node using the target's rejoin procedure. Returns once the cluster can tolerate a node failure
+    /// again.
     pub async fn rejoin(&mut self, id: u64) -> Result<()> {
         let spec = self.node(id)?.spec.clone();
         let others: Vec<NodeSpec> = self.specs.iter().filter(|other| other.id != id).cloned().collect();
@@ -125,12 +125,12 @@ impl TargetCluster {
         eventually(HEAL_TIMEOUT, "the cluster tolerates a loss again", healed).await.with_context(|| self.log_tails())
     }
 
-    /// Stops a node where it is, by SIGSTOP, or lets it go on, by SIGCONT.
+    /// Pauses a node with SIGSTOP or resumes it with SIGCONT.
     pub fn set_frozen(&mut self, id: u64, frozen: bool) -> Result<()> {
         self.node(id)?.signal(if frozen { Signal::STOP } else { Signal::CONT })
     }
 
-    /// Where the time went after node `ended` ended at this moment, if the logs of the others tell.
+    /// Returns the stages of the failover after `old_leader` failed at `at`, if the surviving nodes' logs show them.
     #[must_use]
     pub fn failover_stages(&self, old_leader: u64, at: Moment) -> Option<FailoverStages> {
         let others = self.nodes.iter().filter(|node| node.spec.id != old_leader);

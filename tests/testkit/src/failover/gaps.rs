@@ -1,5 +1,5 @@
-//! Kills, freezes or restarts leaders under a steady load. Measures how long all clients together, and each one, get no
-//! grant.
+//! Kills, freezes or restarts leaders under a steady load, and measures the time without grants, both overall and per
+//! client.
 
 use std::time::Duration;
 
@@ -13,24 +13,22 @@ use crate::clock::Moment;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 use crate::percentiles::Percentiles;
 
-/// How a leader ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaderFault {
-    /// kill -9: its host resets its connections.
+    /// SIGKILL. The host resets the leader's connections.
     Kill,
-    /// SIGSTOP: its connections stay open and are silent, as when its machine loses power. It goes on once others
-    /// serve.
+    /// SIGSTOP. The leader's connections stay open but silent, as if its machine had lost power. It is resumed once the
+    /// other nodes are serving.
     Freeze,
-    /// SIGTERM, and a new start as soon as it has ended.
+    /// SIGTERM, followed by a restart as soon as the process exits.
     Restart,
 }
 
-/// What was seen.
 #[derive(Debug)]
 pub struct FailoverReport {
-    /// The longest time around each end in which no client was granted anything.
+    /// For each failover, the longest period in which no client received a grant.
     pub service_gaps: Percentiles,
-    /// The same of each client.
+    /// For each failover and client, the longest period in which that client received no grant.
     pub client_gaps: Percentiles,
     stages: Vec<(FailoverStages, Duration)>,
     elections: u64,
@@ -39,7 +37,6 @@ pub struct FailoverReport {
 }
 
 impl FailoverReport {
-    /// For a person, in lines.
     #[must_use]
     pub fn to_text(&self) -> String {
         let line = |label: &str, percentiles: &Percentiles| {
@@ -73,7 +70,6 @@ impl FailoverReport {
         )
     }
 
-    /// For a program.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         json!({
@@ -83,7 +79,7 @@ impl FailoverReport {
     }
 }
 
-/// Ends the leader so many times under so many clients.
+/// Injects `fault` into the leader `rounds` times while `clients` clients generate load.
 pub async fn measure<L: Locker>(
     cluster: &mut TargetCluster,
     fault: LeaderFault,
@@ -105,7 +101,8 @@ pub async fn measure<L: Locker>(
             LeaderFault::Freeze => cluster.set_frozen(leader, true)?,
             LeaderFault::Restart => cluster.restart(leader).await?,
         }
-        // Twice: what was on its way when the leader ended may be answered yet.
+        // Wait twice, because the first grant may be the response to a request that was in flight when the leader
+        // failed.
         for _ in 0..2 {
             let from = Moment::now();
             eventually(CLUSTER_TIMEOUT, "all clients are served again", || async {
@@ -140,7 +137,7 @@ pub async fn measure<L: Locker>(
     })
 }
 
-/// The longest time between neighbours, and when it ended.
+/// Returns the longest gap between consecutive moments, and the moment at which it ended.
 fn longest_gap(moments: &[Moment]) -> (Duration, Moment) {
     let pairs = moments.windows(2).map(|pair| (pair[1].since(pair[0]), pair[1]));
     pairs.max().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! A steady load: clients that take and give back locks of their own.
+//! A steady load of clients that acquire and release uncontended locks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,17 +12,16 @@ use super::TargetCluster;
 use crate::chaos::locker::Locker;
 use crate::clock::Moment;
 
-/// Between two cycles of one client: a load that leaves the machine time for its nodes.
+/// Delay between a client's cycles, which leaves CPU time for the nodes.
 const THINK_TIME: Duration = Duration::from_millis(5);
-/// Longer than any test of a gap.
+/// Longer than any measured gap.
 const TTL: Duration = Duration::from_secs(10);
-/// One attempt; then the next.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When each client was granted something.
+/// The times at which one client received grants.
 type GrantTimes = Arc<Mutex<Vec<Moment>>>;
 
-/// Clients at work.
+/// The running clients.
 pub(super) struct FailoverLoad {
     clients: Vec<GrantTimes>,
     failures: Arc<AtomicU64>,
@@ -43,12 +42,13 @@ impl FailoverLoad {
         Ok(load)
     }
 
-    /// Whether every client was granted something after that moment.
+    /// Returns whether every client has received a grant after `moment`.
     pub(super) fn all_served_after(&self, moment: Moment) -> bool {
         self.clients.iter().all(|grants| grants.lock().last().is_some_and(|last| *last > moment))
     }
 
-    /// Takes the moments of all grants so far, one list a client; each keeps its last one.
+    /// Drains the recorded grant times and returns one list per client. Each client's latest time is retained for the
+    /// next call.
     pub(super) fn take_grant_times(&self) -> Vec<Vec<Moment>> {
         let take = |grants: &GrantTimes| {
             let mut grants = grants.lock();
@@ -58,7 +58,7 @@ impl FailoverLoad {
         self.clients.iter().map(take).collect()
     }
 
-    /// How many attempts ended without a grant so far.
+    /// Returns the number of attempts that ended without a grant.
     pub(super) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }
@@ -78,12 +78,12 @@ async fn run_client<L: Locker>(
 ) {
     let mut cycle = 0_u64;
     while !stop.load(Ordering::Relaxed) {
-        // A new name each time: a lock that was lost with a leader is not in the way.
+        // Use a new name each time, so that a lock orphaned by a failover cannot block the client.
         cycle += 1;
         match locker.lock(&format!("served-{number}-{cycle}"), TTL, ATTEMPT_TIMEOUT, true).await {
             Ok(Some(hold)) => {
                 grants.lock().push(Moment::now());
-                // One whose release gets lost runs out by itself.
+                // If the release is lost, the lease expires on its own.
                 let _released = tokio::time::timeout(ATTEMPT_TIMEOUT, locker.unlock(hold)).await;
             }
             Ok(None) | Err(_) => {

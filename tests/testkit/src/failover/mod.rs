@@ -1,9 +1,9 @@
-//! How long a lock service does not serve when its leader ends: the same load and the same faults for Leasehold and for
-//! etcd.
+//! Measures how long a lock service is unavailable after its leader fails, using the same load and faults for Leasehold
+//! and etcd.
 //!
-//! A [`Cluster`] is three nodes of a [`Target`](crate::chaos::target::Target). [`gaps`] kills leaders under a steady
-//! load. [`calm`] counts elections without a fault. Whether locks stay exclusive under faults is what `chaos --workload
-//! compete` checks.
+//! A [`TargetCluster`] consists of three nodes of a [`Target`](crate::chaos::target::Target). [`gaps`] kills leaders
+//! under a steady load. [`spurious_elections`] counts elections that occur without a fault. Mutual exclusion under
+//! faults is checked separately, by `chaos --workload compete`.
 
 mod cluster;
 pub mod gaps;

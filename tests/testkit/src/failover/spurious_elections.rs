@@ -1,4 +1,4 @@
-//! Counts elections without a fault, while the machine is busy.
+//! Counts the elections that occur under CPU load without any fault.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,22 +13,19 @@ use crate::chaos::locker::Locker;
 use crate::clock::Moment;
 use crate::cpu::CpuTicks;
 
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What was seen.
 #[derive(Debug)]
 pub struct SpuriousElectionReport {
     elapsed: Duration,
     elections: u64,
     grants: u64,
     failures: u64,
-    /// Share of the cores' time in which they had work, of whomever.
+    /// Fraction of time that the cores were busy with any process.
     cpu_utilization: f64,
 }
 
 impl SpuriousElectionReport {
-    /// For a person.
     #[must_use]
     pub fn to_text(&self) -> String {
         let Self { elapsed, elections, grants, failures, cpu_utilization } = self;
@@ -39,7 +36,6 @@ impl SpuriousElectionReport {
         )
     }
 
-    /// For a program.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         json!({
@@ -49,7 +45,7 @@ impl SpuriousElectionReport {
     }
 }
 
-/// Lets so many clients work for so long, beside so many threads that only burn time.
+/// Counts elections for `duration`, while `clients` clients generate load and `burners` threads consume CPU.
 pub async fn measure<L: Locker>(
     cluster: &TargetCluster,
     duration: Duration,
@@ -74,7 +70,7 @@ pub async fn measure<L: Locker>(
     for thread in burner_threads {
         let _joined = thread.join();
     }
-    Ok(SpuriousElectionReport { elapsed: elapsed, elections, grants, failures, cpu_utilization: cpu_utilization })
+    Ok(SpuriousElectionReport { elapsed, elections, grants, failures, cpu_utilization })
 }
 
 fn spawn_cpu_burner(stop: Arc<AtomicBool>) -> std::thread::JoinHandle<()> {

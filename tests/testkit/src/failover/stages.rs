@@ -1,4 +1,4 @@
-//! Where the time of a failover goes, by what the surviving nodes logged.
+//! Breaks a failover down into stages, using the logs of the surviving nodes.
 
 use std::time::Duration;
 
@@ -7,26 +7,26 @@ use serde_json::json;
 use crate::clock::Moment;
 use crate::percentiles::Percentiles;
 
-/// A follower's word that it campaigns: it saw the leader's process gone, or waited in vain (openraft's own, when its
-/// level is shown).
+/// Log messages that show that a follower is campaigning, either because it detected the leader's exit or because its
+/// election timeout expired. The latter message comes from openraft and depends on the log level.
 const CAMPAIGN_MESSAGES: [&str; 2] = ["the leader's process has exited", "trigger pre-vote"];
-/// A node's word of the leader that it knows.
+/// Logged when a node learns of a new leader.
 const LEADER_CHANGED_MESSAGE: &str = "leader changed";
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
-/// What lies further back belongs to an earlier end.
+/// Log lines outside this window belong to an earlier failover.
 const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
 
-/// Times after the end of a leader.
+/// Durations measured from the failure of the leader.
 #[derive(Debug, Clone, Copy)]
 pub struct FailoverStages {
-    /// Until the first survivor campaigns.
+    /// Time until the first surviving node campaigns.
     pub until_campaign: Duration,
-    /// Until the next leader knows that it leads.
+    /// Time until the new leader logs its own election.
     pub until_elected: Duration,
 }
 
 impl FailoverStages {
-    /// From all that the survivors, by id, have logged.
+    /// Extracts the stages from the surviving nodes' logs, given as pairs of node id and log text.
     #[must_use]
     pub fn from_logs(logs: &[(u64, String)], failed_at: Moment) -> Option<Self> {
         let failed_at_us = failed_at.time_of_day_us();
@@ -53,7 +53,7 @@ impl FailoverStages {
         Some(Self { until_campaign, until_elected: until_elected.min()? })
     }
 
-    /// Of many ends, for a program: what each stage took.
+    /// Returns percentiles of each stage's duration across several failovers.
     #[must_use]
     pub fn to_json(samples: &[(Self, Duration)]) -> serde_json::Value {
         let percentiles = |duration_of: fn(&(Self, Duration)) -> Duration| {
@@ -67,7 +67,7 @@ impl FailoverStages {
     }
 }
 
-/// Of a log line that begins with an RFC 3339 time of UTC.
+/// Parses the time of day from a log line that starts with an RFC 3339 UTC timestamp.
 fn time_of_day_us(line: &str) -> Option<u64> {
     let time = line.split_once('T')?.1.split_once('Z')?.0;
     let mut parts = time.split([':', '.']);

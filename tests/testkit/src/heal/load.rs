@@ -1,4 +1,4 @@
-//! Clients that take, renew and release locks of their own, and how long each of these calls takes.
+//! Clients that acquire, renew and release uncontended locks, and measure the latency of each call.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,23 +14,21 @@ use crate::clock::Moment;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 use crate::failover::TargetCluster;
 
-/// Between two cycles of one client: a load that leaves the machine time for its nodes.
+/// Delay between a client's cycles, which leaves CPU time for the nodes.
 const THINK_TIME: Duration = Duration::from_millis(5);
-/// Longer than any outage that is expected.
+/// Longer than any expected outage.
 const TTL: Duration = Duration::from_secs(30);
-/// How long a client tries to get a lock that nobody else wants.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What became of the calls.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct CallStats {
     pub(super) calls: u64,
-    /// The client gave them up, after it had tried for a while.
+    /// Number of calls that failed even after the client's retries.
     pub(super) failed: u64,
     pub(super) latency_max: Duration,
 }
 
-/// Clients at work.
+/// The running clients.
 pub(super) struct HealLoad {
     stats: Vec<Arc<Mutex<CallStats>>>,
     stop: Arc<AtomicBool>,
@@ -49,18 +47,18 @@ impl HealLoad {
         Ok(load)
     }
 
-    /// Returns once every client has ended a call since the last [`Load::forget`].
+    /// Waits until every client has completed a call since the last [`HealLoad::reset_stats`].
     pub(super) async fn wait_until_all_active(&self) -> Result<()> {
         let all_active = || async { self.stats.iter().all(|stats| stats.lock().calls > 0).then_some(()) };
         eventually(CLUSTER_TIMEOUT, "all clients are served", all_active).await
     }
 
-    /// Counts anew. Calls that are under way count when they end.
+    /// Resets the statistics. Calls in flight are counted when they complete.
     pub(super) fn reset_stats(&self) {
         self.stats.iter().for_each(|stats| *stats.lock() = CallStats::default());
     }
 
-    /// Waits for the ends of all calls.
+    /// Stops the clients, waits for their calls to complete and returns the combined statistics.
     pub(super) async fn finish(mut self) -> CallStats {
         self.stop.store(true, Ordering::Relaxed);
         while self.tasks.join_next().await.is_some() {}
@@ -84,7 +82,7 @@ impl<L: Locker> HealWorker<L> {
     async fn run(mut self, number: usize, stop: Arc<AtomicBool>) {
         let mut cycle = 0_u64;
         while !stop.load(Ordering::Relaxed) {
-            // A new name each time: a lock whose release failed is not in the way.
+            // Use a new name each time, so that a lock whose release failed cannot block the client.
             cycle += 1;
             let name = format!("worked-{number}-{cycle}");
             let stats = Arc::clone(&self.stats);
@@ -98,7 +96,8 @@ impl<L: Locker> HealWorker<L> {
     }
 }
 
-/// Notes how long a call takes, and whether it fails. None is a refusal, which nothing here deserves.
+/// Records a call's latency and whether it failed. `Ok(None)` counts as a failure, because no call in this workload
+/// should be denied.
 async fn measure_call<T>(stats: &Mutex<CallStats>, call: impl Future<Output = Result<Option<T>>>) -> Option<T> {
     let started = Moment::now();
     let result = call.await;

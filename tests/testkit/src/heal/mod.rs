@@ -1,5 +1,5 @@
-//! How long a cluster that holds many locks takes to tolerate a loss again, after one of its nodes has lost its data.
-//! The same for Leasehold and for etcd, each by its documented steps.
+//! Measures how long a cluster that holds many locks takes to regain fault tolerance after a node loses its data.
+//! Supports Leasehold and etcd, each with its documented recovery procedure.
 
 mod load;
 
@@ -14,12 +14,10 @@ use crate::clock::Moment;
 use crate::failover::TargetCluster;
 use load::HealLoad;
 
-/// Locks of one request: Leasehold takes so many, etcd more.
+/// Leasehold's limit on locks per request. etcd allows more.
 const LOCKS_PER_REQUEST: usize = 64;
-/// Requests at a time while the locks are taken.
 const PRELOAD_CONCURRENCY: usize = 16;
 
-/// What was seen.
 #[derive(Debug)]
 pub struct HealReport {
     locks: usize,
@@ -31,7 +29,6 @@ pub struct HealReport {
 }
 
 impl HealReport {
-    /// For a person.
     #[must_use]
     pub fn to_text(&self) -> String {
         let Self { locks, preload_time: _, heal_time: healed, calls, failed, latency_max } = self;
@@ -41,7 +38,6 @@ impl HealReport {
         )
     }
 
-    /// For a program.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         let ms = |duration: Duration| duration.as_secs_f64() * 1e3;
@@ -52,7 +48,7 @@ impl HealReport {
     }
 }
 
-/// Takes so many locks, then kills a follower under so many clients, empties its folder and starts it.
+/// Acquires `locks` locks, then kills, wipes and restarts a follower while `clients` clients generate load.
 pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clients: usize) -> Result<HealReport> {
     let preload_started = Moment::now();
     preload_locks::<L>(cluster, locks).await?;
@@ -78,7 +74,7 @@ pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clien
     })
 }
 
-/// Takes locks that stay held.
+/// Acquires locks that stay held for the whole measurement.
 async fn preload_locks<L: Locker>(cluster: &TargetCluster, locks: usize) -> Result<()> {
     let mut tasks = JoinSet::new();
     for worker in 0..PRELOAD_CONCURRENCY {

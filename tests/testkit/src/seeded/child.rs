@@ -1,4 +1,4 @@
-//! Cargo or the simulation, run on a scratch copy to its end or to a limit.
+//! Runs cargo or the simulation in the scratch workspace, with a timeout.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,10 +12,9 @@ use super::ScratchWorkspace;
 use super::scratch::FEATURE_UNIFIER_PACKAGE;
 use crate::child::{self, run_with_timeout};
 
-/// How a program ended.
 #[derive(Debug)]
 pub(super) struct ChildOutput {
-    /// None: it was killed at the limit.
+    /// `None` if the process was killed on timeout.
     pub(super) status: Option<ExitStatus>,
     pub(super) elapsed: Duration,
     pub(super) stdout: String,
@@ -40,7 +39,7 @@ pub(super) async fn run_cargo(
     run(command, scratch, output_dir, limit).await
 }
 
-/// Runs the simulation that was built last. `cargo run` takes only one package, and would build it again.
+/// Runs the most recently built simulation binary directly. `cargo run` accepts only one package and would rebuild it.
 pub(super) async fn run_simulation(
     args: &[&str],
     scratch: &ScratchWorkspace,
@@ -52,7 +51,7 @@ pub(super) async fn run_simulation(
     run(command, scratch, output_dir, limit).await
 }
 
-/// The output goes to files in `notes`, because a test may print more than a pipe holds.
+/// Redirects the output to files in `output_dir`, because a test may print more than a pipe can buffer.
 async fn run(
     mut command: Command,
     scratch: &ScratchWorkspace,

@@ -1,9 +1,9 @@
-//! Planted bugs: patches that each break one rule of the product, and the tiers of tests that have to notice
+//! Seeded bugs: patches that each break one rule of the product, and the test tiers that must catch them
 //! (docs/development.md, "Long tiers").
 //!
-//! The patches are in `tests/testkit/seeded-bugs`, one in each file. A patch has a head that names the broken rule and
-//! the harm for a user, and then a unified diff. It is applied to a copy of the sources ([`ScratchWorkspace`]), never to the
-//! product, which has no switches for bugs. [`TierRunner`] builds the copy and runs the [`Tier`]s, cheap ones first, until
+//! Each file in `tests/testkit/seeded-bugs` contains one patch: a header that names the broken rule and the impact on
+//! users, followed by a unified diff. Patches are applied to a copy of the sources ([`ScratchWorkspace`]), so the
+//! product contains no switches for bugs. [`TierRunner`] builds the copy and runs the [`Tier`]s, cheapest first, until
 //! one fails.
 
 mod child;
@@ -27,13 +27,13 @@ pub use scratch::ScratchWorkspace;
 pub use selection::select_for_commit;
 pub use tier::{TIERS, TestSelector, Tier};
 
-/// The workspace that this program was built from.
+/// Returns the root of the workspace that this program was built from.
 #[must_use]
 pub fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Every patch, by name.
+/// Loads all patches, sorted by name.
 pub fn load_patches() -> Result<Vec<Patch>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeded-bugs");
     let mut patches = Vec::new();

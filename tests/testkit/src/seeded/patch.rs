@@ -1,4 +1,4 @@
-//! One planted bug: what it breaks, and how.
+//! Parses and applies the patch for a seeded bug.
 
 use std::path::{Path, PathBuf};
 
@@ -8,37 +8,34 @@ use diffy::patch_set::{FileOperation, ParseOptions, PatchSet};
 use super::reproducer::Reproducer;
 use super::tier::{TestSelector, Tier};
 
-/// Where a bug is expected to be caught.
+/// The tests that are expected to catch a bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpectedCatch {
-    /// The tier.
     pub tier: &'static Tier,
-    /// Which tests of it.
     pub selector: TestSelector,
 }
 
 /// A patch that breaks one rule.
 #[derive(Debug, Clone)]
 pub struct Patch {
-    /// Name of the file, without its extension.
+    /// The file name without its extension.
     pub name: String,
-    /// The rules of RULES.md and the invariants that no longer hold.
+    /// The rules in RULES.md and the invariants that the patch violates.
     pub rule: String,
-    /// What goes wrong for a user.
+    /// The effect of the bug on users.
     pub impact: String,
-    /// The tier that has to notice it at the latest.
+    /// The last tier by which the bug must be caught.
     pub tier: &'static Tier,
-    /// Tests that are tried before all others.
+    /// Tests to run before all others.
     pub caught_by: Option<ExpectedCatch>,
-    /// When it was last seen to be caught by that.
+    /// When `caught_by` was last confirmed to catch the bug.
     pub last_caught: Option<String>,
-    /// Faults of the simulation that are there for bugs like it.
+    /// Simulation faults that are meant to expose this bug, each with a seed that does.
     pub reproducers: Vec<Reproducer>,
     diff: String,
 }
 
 impl Patch {
-    /// Reads a patch.
     pub fn read(path: &Path) -> Result<Self> {
         let name = path.file_stem().and_then(|name| name.to_str()).context("a patch has a name")?;
         let text = std::fs::read_to_string(path).with_context(|| format!("patch {}", path.display()))?;
@@ -72,13 +69,13 @@ impl Patch {
             tier: tier.context("its head has no Tier")?,
             caught_by,
             last_caught,
-            reproducers: reproducers,
+            reproducers,
             diff: format!("--- {diff}"),
         })
     }
 
-    /// The files that it changes, below the workspace, with what is in them then. Every hunk must fit in one place and
-    /// no other.
+    /// Returns the workspace-relative path and patched content of each modified file, without writing anything. Every
+    /// hunk must match in exactly one place.
     pub fn apply(&self, workspace: &Path) -> Result<Vec<(PathBuf, String)>> {
         let mut changed = Vec::new();
         for file in PatchSet::parse(&self.diff, ParseOptions::unidiff()) {
@@ -110,7 +107,7 @@ impl Patch {
     }
 }
 
-/// A line as it was before.
+/// Returns the line's text in the original file, or `None` for an inserted line.
 fn original_line<'a>(line: &diffy::Line<'a, str>) -> Option<&'a str> {
     match *line {
         diffy::Line::Context(text) | diffy::Line::Delete(text) => Some(text),

@@ -1,4 +1,4 @@
-//! What came of it, as a table.
+//! Formats the results of testing seeded bugs as a table.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 
 use super::{Patch, PatchVerdict};
 
-/// Verdicts, as they came in.
+/// The verdict for each patch, in the order tested.
 #[derive(Debug, Default)]
 pub struct SeededBugReport {
     rows: Vec<(Patch, PatchVerdict)>,
@@ -15,25 +15,23 @@ pub struct SeededBugReport {
 const COLUMN_HEADERS: [&str; 5] = ["planted bug", "rule", "caught by", "tests, s", "with builds, s"];
 
 impl SeededBugReport {
-    /// Adds one.
     pub fn add(&mut self, patch: &Patch, verdict: PatchVerdict) {
         self.rows.push((patch.clone(), verdict));
     }
 
-    /// Whether every bug was caught.
     #[must_use]
     pub fn all_caught(&self) -> bool {
         self.rows.iter().all(|(_, verdict)| verdict.detection.is_some())
     }
 
-    /// Bugs, and how many of them were caught.
+    /// Returns one line stating how many of the bugs were caught.
     #[must_use]
     pub fn summary(&self) -> String {
         let caught = self.rows.iter().filter(|(_, verdict)| verdict.detection.is_some()).count();
         format!("{caught} of {} planted bugs were caught", self.rows.len())
     }
 
-    /// For a terminal.
+    /// Formats the report for a terminal.
     #[must_use]
     pub fn to_table(&self) -> String {
         let mut table = Table::new();
@@ -45,19 +43,18 @@ impl SeededBugReport {
         table.to_string()
     }
 
-    /// For a page.
     #[must_use]
     pub fn to_markdown(&self) -> String {
         let mut text = format!("| {} |\n|{}\n", COLUMN_HEADERS.join(" | "), " --- |".repeat(COLUMN_HEADERS.len()));
         for (patch, verdict) in &self.rows {
             let cells = row_cells(patch, verdict).map(|cell| cell.replace('|', "\\|"));
-            // Writing to a string does not fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "| {} |", cells.join(" | "));
         }
         text
     }
 
-    /// What is to be said of the expectations in the heads.
+    /// Returns a note for each patch whose `Caught-by` header turned out to be wrong.
     pub fn notes(&self) -> impl Iterator<Item = String> + '_ {
         self.rows.iter().filter_map(|(patch, verdict)| Some(format!("{}: {}", patch.name, verdict.note.as_ref()?)))
     }

@@ -1,4 +1,4 @@
-//! Where the simulation finds a planted bug: which fault it takes, and in which seed.
+//! Reproduces seeded bugs in the simulation, using a known fault and seed.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,53 +11,51 @@ use super::child::{ChildOutput, run_simulation};
 use super::{Patch, ScratchWorkspace, TestSelector, Tier, TierRunner};
 use crate::sim::SimFault;
 
-/// The seeds of CI: a bug for which a fault is there has to be found in them.
+/// Number of seeds that CI runs. A bug that a simulation fault is meant to expose must be found within them.
 const SEEDS: &str = "200";
 const FIRST_SEED: &str = "1";
 const STEPS: &str = "10000";
-/// Characters of a problem that a table shows, where it names no invariant.
+/// Maximum length of a problem description in the table, if it names no invariant.
 const PROBLEM_CHARS_MAX: usize = 60;
 
-/// What the head of a patch says of the simulation.
+/// A `Simulation` line from a patch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reproducer {
-    /// A fault that is there for bugs like this one.
+    /// The fault that is meant to expose the bug.
     pub fault: SimFault,
-    /// The first of CI's seeds that found it.
+    /// The first CI seed that found the bug.
     pub seed: u64,
 }
 
 impl Reproducer {
-    /// From words such as `kill, seed 3`.
+    /// Parses text such as `kill, seed 3`.
     pub(super) fn parse(text: &str) -> Result<Self> {
         let (fault, seed) = text.split_once(", seed ").with_context(|| format!("{text:?} is no `FAULT, seed N`"))?;
         Ok(Self { fault: fault.parse().map_err(anyhow::Error::msg)?, seed: seed.parse()? })
     }
 }
 
-/// What came of repeating it.
+/// The result of running a reproducer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reproduction {
-    /// The seed that found it now; None: no seed of CI did.
+    /// The seed that found the bug in this run, or `None` if no CI seed did.
     pub failure: Option<FailingSeed>,
-    /// What building and simulating took.
+    /// Time spent running the simulation.
     pub elapsed: Duration,
 }
 
 /// A seed that found a bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailingSeed {
-    /// Which.
     pub seed: u64,
-    /// The invariants that did not hold.
     pub violated_invariants: String,
-    /// The same seed finds it without the fault too.
+    /// Whether the same seed also finds the bug with the fault disabled.
     pub fails_without_fault: bool,
 }
 
 impl TierRunner {
-    /// Plants a bug and repeats what its head says. Where that seed finds it no more (any change moves what happens in
-    /// a seed), the first of CI's seeds that does.
+    /// Applies `patch` and runs the reproducer's seed. Any code change can alter what a seed does, so if that seed no
+    /// longer finds the bug, this searches for the first CI seed that does.
     pub async fn reproduce(
         &self,
         scratch: &mut ScratchWorkspace,
@@ -74,18 +72,15 @@ impl TierRunner {
             first_failure = self.simulate(scratch, &all, &mut elapsed).await?;
         }
         let Some((seed, violated_invariants)) = first_failure else {
-            return Ok(Reproduction { failure: None, elapsed: elapsed });
+            return Ok(Reproduction { failure: None, elapsed });
         };
         let (text, fault) = (seed.to_string(), reproducer.fault.to_string());
         let args = ["--seeds", "1", "--seed", &text, "--without", &fault];
         let fails_without_fault = self.simulate(scratch, &args, &mut elapsed).await?.is_some();
-        Ok(Reproduction {
-            failure: Some(FailingSeed { seed, violated_invariants, fails_without_fault }),
-            elapsed: elapsed,
-        })
+        Ok(Reproduction { failure: Some(FailingSeed { seed, violated_invariants, fails_without_fault }), elapsed })
     }
 
-    /// The first seed that found something, and what.
+    /// Runs the simulation. Returns the first failing seed and the invariants that it violated, if any.
     async fn simulate(
         &self,
         scratch: &ScratchWorkspace,
@@ -100,7 +95,7 @@ impl TierRunner {
     }
 }
 
-/// The first seed that the simulation names, and the invariants that it broke.
+/// Extracts the first failing seed and its violated invariants from the simulation's output.
 fn parse_first_failure(output: &ChildOutput) -> Result<(u64, String)> {
     let mut lines = output.stdout.lines();
     let seed = lines.by_ref().find_map(|line| line.strip_prefix("seed ")?.strip_suffix(':')?.parse().ok());
@@ -110,14 +105,14 @@ fn parse_first_failure(output: &ChildOutput) -> Result<(u64, String)> {
     Ok((seed, violated_invariants.into_iter().collect::<Vec<_>>().join(", ")))
 }
 
-/// `C4` of `C4 (a lease is never given away early): …`, or what else it says.
+/// Extracts `C4` from a problem such as `C4 (…): …`. Returns the truncated text if it names no invariant.
 fn invariant_name(problem: &str) -> String {
     let name: String = problem.chars().take_while(char::is_ascii_alphanumeric).collect();
     let is_invariant = name.strip_prefix('C').is_some_and(|is_invariant| is_invariant.parse::<u8>().is_ok());
     if is_invariant { name } else { problem.chars().take(PROBLEM_CHARS_MAX).collect() }
 }
 
-/// What was repeated, as a table.
+/// The results of all reproducers, sorted by fault.
 #[derive(Debug, Default)]
 pub struct ReproductionReport(Vec<(String, Reproducer, Reproduction)>);
 
@@ -125,19 +120,18 @@ const COLUMN_HEADERS: [&str; 6] =
     ["fault", "planted bug", "seed", "same seed without the fault", "what broke", "seeds, s"];
 
 impl ReproductionReport {
-    /// Adds one.
     pub fn add(&mut self, patch: &Patch, reproducer: Reproducer, reproduction: Reproduction) {
         self.0.push((patch.name.clone(), reproducer, reproduction));
         self.0.sort_by_key(|(_, reproducer, _)| reproducer.fault);
     }
 
-    /// Whether every bug was found by some seed.
+    /// Returns whether every bug was found by some seed.
     #[must_use]
     pub fn all_reproduced(&self) -> bool {
         self.0.iter().all(|(_, _, reproduction)| reproduction.failure.is_some())
     }
 
-    /// For a terminal.
+    /// Formats the report for a terminal.
     #[must_use]
     pub fn to_table(&self) -> String {
         let mut table = Table::new();
@@ -149,18 +143,17 @@ impl ReproductionReport {
         table.to_string()
     }
 
-    /// For a page.
     #[must_use]
     pub fn to_markdown(&self) -> String {
         let mut text = format!("| {} |\n|{}\n", COLUMN_HEADERS.join(" | "), " --- |".repeat(COLUMN_HEADERS.len()));
         for row in &self.0 {
-            // Writing to a string does not fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "| {} |", row_cells(row).map(|cell| cell.replace('|', "\\|")).join(" | "));
         }
         text
     }
 
-    /// Seeds that are no longer the ones in the heads.
+    /// Returns a note for each bug that was found by a seed other than the one in its header.
     pub fn notes(&self) -> impl Iterator<Item = String> + '_ {
         self.0.iter().filter_map(|(name, reproducer, reproduction)| {
             let failure = reproduction.failure.as_ref().filter(|failure| failure.seed != reproducer.seed)?;

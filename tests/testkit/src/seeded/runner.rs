@@ -1,4 +1,4 @@
-//! One bug before the tiers.
+//! Runs the test tiers against one seeded bug.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,36 +9,35 @@ use super::child::{ChildOutput, run_cargo, run_simulation};
 use super::{ExpectedCatch, Patch, ScratchWorkspace, TestSelector, Tier};
 use crate::clock::Moment;
 
-/// A build that takes longer has hung.
+/// A build that takes longer is considered hung.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Names of failed tests that a report shows.
+/// Maximum number of failed test names shown in a report.
 const TEST_NAMES_MAX: usize = 3;
-/// Lines of a failed build that an error shows.
+/// Maximum number of output lines included in an error.
 const ERROR_LINES_MAX: usize = 40;
 
-/// What caught a bug.
+/// Describes how a bug was caught.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Detection {
-    /// The tier.
     pub tier: &'static Tier,
-    /// The tests that failed, or how the run ended.
+    /// The names of the failed tests, or a description of how the run ended.
     pub cause: String,
-    /// What the tests took that noticed, and those tried before them.
+    /// Time spent in the failing tests and in all tests run before them.
     pub test_time: Duration,
 }
 
-/// How a bug came out of it.
+/// The result of testing one patch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PatchVerdict {
-    /// None: nobody noticed.
+    /// `None` if no test caught the bug.
     pub detection: Option<Detection>,
-    /// Everything, builds as well.
+    /// Total time, including builds.
     pub total_time: Duration,
-    /// What is to be said of the expectation in its head.
+    /// Set if the patch's `Caught-by` header turned out to be wrong.
     pub note: Option<String>,
 }
 
-/// Builds and runs the tiers of a scratch copy.
+/// Builds and runs tiers in a scratch workspace.
 #[derive(Debug)]
 pub struct TierRunner {
     /// Tiers to run, in this order.
@@ -47,13 +46,14 @@ pub struct TierRunner {
 }
 
 impl TierRunner {
-    /// Over these tiers; what they print is left below `notes` until the next.
+    /// Creates a runner for `tiers`. The output of the most recent command is kept in `output_dir`.
     pub fn new(tiers: Vec<&'static Tier>, output_dir: &Path) -> Result<Self> {
         std::fs::create_dir_all(output_dir)?;
         Ok(Self { tiers, output_dir: output_dir.to_owned() })
     }
 
-    /// Plants a bug and looks who notices. An error when the copy does not build: that is no catch.
+    /// Applies `patch` and runs tiers until one fails. A build failure is an error and does not count as catching the
+    /// bug.
     pub async fn test_patch(&self, scratch: &mut ScratchWorkspace, patch: &Patch) -> Result<PatchVerdict> {
         scratch.apply_patch(patch)?;
         let started = Moment::now();
@@ -83,7 +83,8 @@ impl TierRunner {
         Ok(PatchVerdict { detection: None, total_time: started.elapsed(), note })
     }
 
-    /// Runs every tier on clean sources: what fails there catches nothing. Returns what each took.
+    /// Runs every tier on the unpatched sources, because a tier that already fails proves nothing. Returns the duration
+    /// of each tier.
     pub async fn run_baseline(&self, scratch: &mut ScratchWorkspace) -> Result<Vec<(&'static Tier, Duration)>> {
         scratch.revert()?;
         let mut durations = Vec::new();
@@ -99,12 +100,12 @@ impl TierRunner {
         Ok(durations)
     }
 
-    /// Where what was printed last lies.
+    /// Returns the directory that holds the output of the most recent command.
     pub(super) fn output_dir(&self) -> &Path {
         &self.output_dir
     }
 
-    /// Builds `part` of a tier.
+    /// Builds the tests of `tier` that `selector` selects.
     pub(super) async fn build(&self, scratch: &ScratchWorkspace, tier: &Tier, selector: &TestSelector) -> Result<()> {
         for args in tier.build_commands(selector) {
             let built = run_cargo(&args, scratch, &self.output_dir, BUILD_TIMEOUT).await?;
@@ -144,7 +145,7 @@ impl TierRunner {
         })
     }
 
-    /// The end of what the last run printed.
+    /// Returns the last lines of the most recent command's stdout.
     fn stdout_tail(&self) -> String {
         let text = std::fs::read_to_string(self.output_dir.join("stdout")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -154,7 +155,6 @@ impl TierRunner {
 
 enum TierOutcome {
     Passed,
-    /// The filter left none.
     NoMatchingTest,
     Caught(String),
 }
@@ -163,7 +163,6 @@ fn any_test_passed(stdout: &str) -> bool {
     stdout.lines().any(|line| line.starts_with("test ") && line.ends_with("... ok"))
 }
 
-/// What failed, in a few words.
 fn describe_failure(output: &ChildOutput, tier: &Tier) -> String {
     let failed: Vec<&str> =
         output.stdout.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED")).collect();
@@ -176,7 +175,8 @@ fn describe_failure(output: &ChildOutput, tier: &Tier) -> String {
         return format!("hung for {} s: {}", tier.timeout.as_secs(), hung_tests.join(", "));
     }
     if failed.is_empty() {
-        // A panic while panicking, a stack that ran over; or the simulation, which says so itself.
+        // No test reported a failure. Either the process aborted (double panic, stack overflow), or this is the
+        // simulation, which prints its own error.
         let last_line = |text: &str| text.lines().rev().find(|line| !line.trim().is_empty()).map(ToOwned::to_owned);
         let last = last_line(&output.stderr).or_else(|| last_line(&output.stdout)).unwrap_or_default();
         let status = output.status.map(|status| status.to_string()).unwrap_or_default();

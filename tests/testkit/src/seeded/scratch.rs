@@ -1,4 +1,4 @@
-//! A copy of the sources that bugs are planted in, with a target folder of its own.
+//! A copy of the sources, with its own target directory, to which seeded bugs are applied.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,16 +8,15 @@ use anyhow::{Context, Result};
 
 use super::Patch;
 
-/// Settings of cargo.
 const CARGO_CONFIG_DIR: &str = ".cargo";
-/// What a build and its tests need of a workspace. Everything else stays where it is.
+/// The parts of the workspace that are needed to build and test it.
 const COPIED_PATHS: [&str; 9] =
     ["Cargo.toml", "Cargo.lock", CARGO_CONFIG_DIR, "clippy.toml", "crates", "deploy", "docs", "proto", "tests"];
-/// Folders that may lie in there and are no sources.
+/// Directories that are not copied because they contain no sources.
 const EXCLUDED_DIRS: [&str; 3] = ["target", "node_modules", ".git"];
 
-/// A package that only the copy has, and that is never built. It depends on the product, so selecting it beside another
-/// package gives every dependency the features that it has in a build of the workspace.
+/// A package that exists only in the copy and is never built. It depends on the product, so selecting it together with
+/// another package gives every dependency the same features as in a workspace build.
 pub(super) const FEATURE_UNIFIER_PACKAGE: &str = "whole-product";
 const FEATURE_UNIFIER_MANIFEST: &str = r#"
 [[bin]]
@@ -29,24 +28,23 @@ test = false
 leasehold = { path = "../leasehold" }
 "#;
 
-/// Sources to plant bugs in. Cargo looks at the times of files, so a file is written only where it differs: then only
-/// what depends on it is built anew.
+/// A copy of the workspace to apply patches to. Cargo detects changes by modification time, so files are written only
+/// if their content differs, which minimizes rebuilds.
 #[derive(Debug)]
 pub struct ScratchWorkspace {
     origin: PathBuf,
     source_dir: PathBuf,
     target_dir: PathBuf,
-    /// What was changed since the sources were clean.
     patched_files: BTreeSet<PathBuf>,
 }
 
 impl ScratchWorkspace {
-    /// Copies the workspace at `origin` into `folder`, or brings an older copy up to date.
+    /// Copies the workspace at `origin` into `dir`, or updates an existing copy.
     pub fn create_or_sync(dir: &Path, origin: &Path) -> Result<Self> {
         let source_dir = dir.join("sources");
         fs::create_dir_all(&source_dir)?;
-        // Cargo reads the settings of every folder above, and adds flags to flags: a copy below its origin has them
-        // already.
+        // Cargo reads the config of every ancestor directory and concatenates the flags. A copy nested inside its
+        // origin already inherits the config.
         let is_nested = source_dir.canonicalize()?.starts_with(origin.canonicalize()?);
         for name in COPIED_PATHS.into_iter().filter(|name| !(is_nested && *name == CARGO_CONFIG_DIR)) {
             let (from, to) = (origin.join(name), source_dir.join(name));
@@ -64,8 +62,8 @@ impl ScratchWorkspace {
         Ok(Self { origin: origin.to_owned(), source_dir, target_dir, patched_files: BTreeSet::new() })
     }
 
-    /// Begins with what the target folder `from` has of other people's crates, by hard links: these take most of the
-    /// time and are the same in both. Returns how many files there were.
+    /// Hard-links the compiled third-party crates from the target directory `from`. They dominate the build time and
+    /// are identical in both builds. Returns the number of files linked.
     pub fn link_dependencies(&self, from: &Path) -> Result<usize> {
         let mut files = 0;
         for dir in ["debug/deps", "debug/build", "debug/.fingerprint"] {
@@ -84,19 +82,17 @@ impl ScratchWorkspace {
         Ok(files)
     }
 
-    /// The sources.
     #[must_use]
     pub fn source_dir(&self) -> &Path {
         &self.source_dir
     }
 
-    /// Where they are built.
     #[must_use]
     pub fn target_dir(&self) -> &Path {
         &self.target_dir
     }
 
-    /// Takes out what was planted before, and plants this.
+    /// Reverts the previous patch and applies `patch`.
     pub fn apply_patch(&mut self, patch: &Patch) -> Result<()> {
         let patched_files = patch.apply(&self.origin)?;
         let kept: BTreeSet<PathBuf> = patched_files.iter().map(|(path, _)| path.clone()).collect();
@@ -108,7 +104,7 @@ impl ScratchWorkspace {
         Ok(())
     }
 
-    /// Takes out what was planted.
+    /// Reverts the current patch.
     pub fn revert(&mut self) -> Result<()> {
         self.revert_except(&BTreeSet::new())
     }
@@ -116,7 +112,8 @@ impl ScratchWorkspace {
     fn revert_except(&mut self, kept: &BTreeSet<PathBuf>) -> Result<()> {
         for path in std::mem::take(&mut self.patched_files) {
             if !kept.contains(&path) {
-                // Not `fs::copy`, which would keep nothing of the file's age either, but its permissions.
+                // Unlike `fs::copy`, this leaves the destination's permissions unchanged. Both update the modification
+                // time.
                 fs::write(self.source_dir.join(&path), fs::read(self.origin.join(&path))?)?;
             }
         }
@@ -125,13 +122,13 @@ impl ScratchWorkspace {
 }
 
 impl Drop for ScratchWorkspace {
-    /// Whoever looks into the copy later finds the sources as they are.
+    /// Reverts the current patch, so that the copy is left with unmodified sources.
     fn drop(&mut self) {
         let _ = self.revert();
     }
 }
 
-/// Makes `to` the same as `from`.
+/// Makes `to` identical to `from`.
 fn sync_tree(from: &Path, to: &Path) -> Result<()> {
     if from.is_dir() {
         fs::create_dir_all(to)?;
@@ -153,15 +150,15 @@ fn sync_tree(from: &Path, to: &Path) -> Result<()> {
         let content = fs::read(from)?;
         if fs::read(to).ok().as_ref() != Some(&content) {
             fs::write(to, content)?;
-            // Scripts stay scripts.
+            // Preserve the executable bit of scripts.
             fs::set_permissions(to, fs::metadata(from)?.permissions())?;
         }
     }
     Ok(())
 }
 
-/// Whether something in a target folder was not made from this workspace. Of `deps` only what other crates read:
-/// programs of tests are named as one likes.
+/// Returns whether a build artifact belongs to a third-party crate. In `deps`, only libraries qualify, because the
+/// workspace's test executables can have any name.
 fn is_third_party(name: &str, in_deps_dir: bool) -> bool {
     let library = [".rlib", ".rmeta", ".so"].iter().any(|suffix| name.ends_with(suffix));
     let ours = name.starts_with("leasehold") || name.starts_with("libleasehold");
@@ -226,7 +223,7 @@ mod tests {
         assert!(is_third_party("tokio-0123", false));
         assert!(!is_third_party("libleasehold_proto-0123.rmeta", true));
         assert!(!is_third_party("leasehold-proto-0123", false));
-        // A program of tests of ours may be named so.
+        // This could be one of the workspace's test executables.
         assert!(!is_third_party("faults-0123", true));
     }
 }

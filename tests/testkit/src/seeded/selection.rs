@@ -1,4 +1,4 @@
-//! A handful for every commit.
+//! Selects a few seeded bugs to test on each commit.
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -6,11 +6,11 @@ use rand::seq::SliceRandom as _;
 
 use super::Patch;
 
-/// Tiers whose tests end within seconds, and which need hardly anything built that a workspace has not.
+/// Tiers whose tests finish within seconds and need almost no building beyond a normal workspace build.
 const FAST_TIERS: [&str; 3] = ["state-machine", "reference", "consensus"];
 
-/// `count` of the patches that were seen to be caught quickly, chosen by the name of a commit: the same for the same
-/// commit, and all of them in the course of time.
+/// Selects `count` of the patches that are known to be caught quickly. The selection is deterministic for a given
+/// commit and covers all such patches over many commits.
 #[must_use]
 pub fn select_for_commit(patches: Vec<Patch>, count: usize, commit: &str) -> Vec<Patch> {
     let mut quick: Vec<Patch> = patches
@@ -23,7 +23,7 @@ pub fn select_for_commit(patches: Vec<Patch>, count: usize, commit: &str) -> Vec
     quick
 }
 
-/// FNV-1a, which is the same in every build.
+/// Hashes `text` with FNV-1a, which is stable across builds.
 fn fnv1a(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }

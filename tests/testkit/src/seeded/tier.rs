@@ -1,4 +1,4 @@
-//! What has to notice a planted bug: the quick tests, cheap ones first.
+//! The tiers of fast tests that must catch seeded bugs, cheapest first.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,35 +8,34 @@ use anyhow::{Context, Result, bail};
 /// A group of tests that are built and run together.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Tier {
-    /// How it is called on the command line and in the heads of patches.
+    /// The name used on the command line and in patch headers.
     pub name: &'static str,
-    /// What it is, in a few words.
     pub description: &'static str,
-    /// What cargo builds for it, besides its tests.
+    /// Arguments of an additional cargo command that builds a binary for the tier. Empty if none is needed.
     extra_build_args: &'static [&'static str],
     kind: TierKind,
-    /// Whoever takes longer hangs. Some ten times what it takes on a machine with two cores.
+    /// A run that takes longer is considered hung. About ten times the normal duration on two cores.
     pub timeout: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum TierKind {
-    /// `cargo test` of this package, of these targets of it.
+    /// Runs `cargo test` on the given targets of a package.
     Tests { package: &'static str, targets: &'static [&'static str] },
-    /// The seeds of the simulation.
+    /// Runs the simulation over a range of seeds.
     Simulation,
 }
 
 const SECONDS_PER_MINUTE: u64 = 60;
-/// Not the examples in the documentation.
+/// Excludes doctests.
 const LIB_AND_TEST_TARGETS: &[&str] = &["--lib", "--tests"];
-/// Seeds and steps of the simulation: each seed is a run of its own, so that more find more.
+/// Number of simulation seeds. Each seed is an independent run, so more seeds find more bugs.
 const SEEDS: &str = "20";
 const STEPS: &str = "10000";
-/// The same every time, so that a bug that was caught once is caught again.
+/// Fixed, so that a bug that was caught once is caught again.
 const FIRST_SEED: &str = "1";
 
-/// In the order of what they cost.
+/// All tiers, cheapest first.
 pub static TIERS: [Tier; 8] = [
     Tier {
         name: "state-machine",
@@ -97,13 +96,12 @@ pub static TIERS: [Tier; 8] = [
 ];
 
 impl Tier {
-    /// The tier of this name.
     pub fn from_name(name: &str) -> Result<&'static Self> {
         let names = || TIERS.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
         TIERS.iter().find(|tier| tier.name == name).with_context(|| format!("no tier is named {name:?}: {}", names()))
     }
 
-    /// The words for cargo that build it, command by command; of its tests only those in `part`.
+    /// Returns the arguments of each cargo command needed to build the tests that `selector` selects.
     #[must_use]
     pub fn build_commands<'a>(&self, selector: &'a TestSelector) -> Vec<Vec<&'a str>> {
         let mut commands = Vec::new();
@@ -117,7 +115,7 @@ impl Tier {
         commands
     }
 
-    /// The arguments of cargo, or of the simulation, that run it or `part` of it.
+    /// Returns the arguments for cargo, or for the simulation, that run the tests that `selector` selects.
     #[must_use]
     pub fn run_args<'a>(&self, selector: &'a TestSelector) -> Vec<&'a str> {
         match self.kind {
@@ -139,25 +137,25 @@ impl Tier {
         }
     }
 
-    /// Whether it runs tests that cargo counts.
+    /// Returns whether the tier runs `cargo test` rather than the simulation.
     #[must_use]
     pub fn has_tests(&self) -> bool {
         matches!(self.kind, TierKind::Tests { .. })
     }
 }
 
-/// Some of the tests of a tier: mostly of one program, so that no other one is built. Of the simulation one seed. By
-/// default all.
+/// Selects a subset of a tier's tests, usually from one test binary so that no others need building. For the
+/// simulation, it selects one seed. The default selects everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TestSelector {
-    /// Words for cargo that choose programs; empty for all.
+    /// Cargo target selection arguments. Empty selects all targets.
     targets: Vec<String>,
-    /// Part of the names of tests; empty for all.
+    /// A substring of the test names. Empty selects all tests.
     filter: String,
 }
 
 impl TestSelector {
-    /// From words such as `--test cluster killed_leaders`, `--lib clock`, or `clock`.
+    /// Parses text such as `--test cluster killed_leaders`, `--lib clock` or `clock`.
     pub fn parse(text: &str) -> Result<Self> {
         let args: Vec<&str> = text.split_whitespace().collect();
         let (targets, filter) = match args.as_slice() {
@@ -172,7 +170,6 @@ impl TestSelector {
         }
     }
 
-    /// Whether it leaves anything out.
     #[must_use]
     pub fn selects_all(&self) -> bool {
         *self == Self::default()

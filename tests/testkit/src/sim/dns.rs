@@ -71,14 +71,14 @@ impl DnsFaults {
         let slow = Duration::from_millis(self.random.random_range(SLOW_LOOKUP_MS));
         let (latency, resolves) = [(FAST_LOOKUP, true), (slow, true), (FAST_LOOKUP, false), (RESOLVER_TIMEOUT, false)]
             [self.random.random_range(0..4)];
-        Self::set_behavior(monitor, SimDnsBehavior { latency: latency, resolves: resolves });
+        Self::set_behavior(monitor, SimDnsBehavior { latency, resolves });
     }
 
     /// Leaves them as they are until the end of the run.
     pub(super) fn stop_changing(&mut self, monitor: &Monitor) {
         self.next_change_step = u64::MAX;
         let latency = if self.random.random() { FINAL_SLOW_LOOKUP } else { FAST_LOOKUP };
-        Self::set_behavior(monitor, SimDnsBehavior { latency: latency, resolves: true });
+        Self::set_behavior(monitor, SimDnsBehavior { latency, resolves: true });
     }
 
     fn set_behavior(monitor: &Monitor, behavior: SimDnsBehavior) {

@@ -1,4 +1,4 @@
-//! What holds of the client programs of `tests/clients` must be like.
+//! Checks the holds reported by the client programs in `tests/clients`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -8,22 +8,22 @@ use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::Program;
 use serde_json::Value;
 
-/// One hold, as a program told it. Times are CLOCK_MONOTONIC, in nanoseconds.
+/// A hold as reported by a program. Times are `CLOCK_MONOTONIC` readings in nanoseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hold {
     pub(crate) worker: String,
-    /// Index of the node that it went through.
+    /// Index of the node that served the hold.
     pub(crate) node_index: u64,
     pub(crate) lock: String,
     pub(crate) owner: String,
-    /// After the answer of the acquire.
+    /// A time just after the acquire's response arrived.
     pub(crate) acquired_at: u64,
-    /// Owner, fencing token and metadata that the native API has shown, by `seen`.
+    /// The owner, fencing token and metadata that the native API reported no later than `observed_at`.
     pub(crate) holder: Option<(String, u64, String)>,
     pub(crate) observed_at: u64,
-    /// The send of the acquire + the ttl: after that it may be another's.
+    /// The acquire's send time plus the TTL. After this, another client may hold the lock.
     pub(crate) expires_at: u64,
-    /// Before the send of the release, or `until` if that came first.
+    /// A time just before the release was sent, or `expires_at` if that is earlier.
     pub(crate) released_at: u64,
 }
 
@@ -56,7 +56,7 @@ impl FromStr for Hold {
     }
 }
 
-/// Ends the programs, and returns the holds that they told.
+/// Stops the programs and returns the holds that they reported.
 pub(crate) async fn collect_holds(programs: Vec<Program>, timeout: Duration) -> Result<Vec<Hold>> {
     let mut holds = Vec::new();
     for program in programs {
@@ -68,8 +68,8 @@ pub(crate) async fn collect_holds(programs: Vec<Program>, timeout: Duration) -> 
     Ok(holds)
 }
 
-/// Holds of one lock do not overlap, are the holders that the native API shows, under tokens that strictly increase,
-/// and came through every node, by this door.
+/// Checks that holds of a lock do not overlap, match the holders reported by the native API, and have strictly
+/// increasing fencing tokens. Also checks that the holds used `api` and covered every node.
 pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()> {
     let mut locks: BTreeMap<&str, Vec<&Hold>> = BTreeMap::new();
     for hold in holds {
@@ -80,7 +80,7 @@ pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()>
         holds.sort_by_key(|hold| hold.acquired_at);
         let mut max_token = 0;
         for (number, hold) in holds.iter().enumerate() {
-            // Whoever entered at or after the end of its own lease holds nothing.
+            // Ignore holds whose lease had already expired when the response arrived.
             let before = holds[..number].iter().filter(|before| before.acquired_at < before.expires_at);
             if let Some(other) = before
                 .filter(|_| hold.acquired_at < hold.expires_at)
@@ -88,7 +88,7 @@ pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()>
             {
                 anyhow::bail!("two hold one lock at once:\n{other:?}\n{hold:?}");
             }
-            // Late looks may show a later holder; a node that was just killed shows nobody.
+            // A late observation may show a later holder, and a node that was just killed reports none.
             let Some((owner, token, metadata)) = hold.holder.as_ref().filter(|_| hold.observed_at < hold.expires_at)
             else {
                 continue;
@@ -130,7 +130,7 @@ mod tests {
     fn overlapping_holds_are_detected() {
         check_holds(&[hold(20, 30, 2), hold(10, 20, 1)], 1, "redis").unwrap();
         assert!(check_holds(&[hold(20, 30, 2), hold(10, 21, 1)], 1, "redis").is_err());
-        // One in between hides nothing.
+        // A hold in between must not mask the overlap.
         assert!(check_holds(&[hold(10, 40, 1), hold(20, 21, 2), hold(30, 31, 3)], 1, "redis").is_err());
     }
 

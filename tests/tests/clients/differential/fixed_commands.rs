@@ -1,6 +1,6 @@
-//! Commands that stand as they are; `KEY` is a key of the run.
+//! Fixed command lines. `KEY` is replaced with one of the generated keys.
 
-/// Wrong in every way that the commands check, or beyond what a node allows.
+/// Commands that cover every validation error, or that exceed a node's limits.
 pub(crate) const INVALID_COMMANDS: &[&str] = &[
     "GET",
     "GET KEY KEY",
@@ -80,7 +80,7 @@ pub(crate) const INVALID_COMMANDS: &[&str] = &[
     "HELLO x",
 ];
 
-/// About the connection, and right.
+/// Valid connection-level commands.
 pub(crate) const CONNECTION_COMMANDS: &[&str] = &[
     "PING",
     "ping hello",

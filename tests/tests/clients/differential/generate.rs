@@ -1,4 +1,4 @@
-//! Random sequences of commands, from a seed.
+//! Generates random command sequences from a seed.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -7,39 +7,38 @@ use rand::{Rng, SeedableRng};
 use super::fixed_commands::{CONNECTION_COMMANDS, INVALID_COMMANDS};
 use super::scripts::{FAILING_SCRIPTS, KeyCount, SCRIPTS, Script, ScriptArgs};
 
-/// The words of one command.
+/// The name and arguments of one command.
 pub(crate) type CommandArgs = Vec<Vec<u8>>;
 
-/// One thing to do on both sides.
+/// An action performed on both servers.
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
-    /// Commands in one write, on one connection.
+    /// Sends commands in a single write on one connection.
     Send { connection: usize, commands: Vec<Command> },
-    /// A key of its own is taken for so short that it runs out; then it is gone on both sides.
+    /// Acquires a fresh key with a short TTL and waits for it to expire on both servers.
     Expire { connection: usize, key: String },
 }
 
-/// A command and how its replies compare.
+/// A command, and the properties needed to compare its replies.
 #[derive(Debug, Clone)]
 pub(crate) struct Command {
     pub(crate) args: CommandArgs,
     pub(crate) keys: Vec<String>,
-    /// Numbers in its reply are times.
+    /// Whether integers in the reply are TTLs.
     pub(crate) returns_ttl: bool,
-    /// What it does depends on the time left.
+    /// Whether the result depends on the remaining TTL.
     pub(crate) depends_on_ttl: bool,
-    /// It is a script that ends in an error.
+    /// Whether the command is a script that raises an error.
     pub(crate) is_failing_script: bool,
 }
 
 const KEY_COUNT: usize = 4;
 const OWNERS: [&str; 7] = ["w1", "w2", "w3", "42", "3.0", "with a space", "ünï©ode"];
-/// Far from one another: how long a run takes makes no difference between them.
+/// Spaced far apart so that the duration of a run cannot affect how they compare.
 const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
 const EXPIRE_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
 const PIPELINE_DEPTH_MAX: usize = 6;
 
-/// Where the next command comes from.
 pub(crate) struct Generator {
     rng: StdRng,
     seed: u64,
@@ -73,7 +72,7 @@ impl Generator {
         Step::Send { connection, commands: (0..commands).map(|_| self.command()).collect() }
     }
 
-    /// Every key of the run.
+    /// Returns the keys that the generated commands share.
     pub(crate) fn all_keys(&self) -> Vec<String> {
         (0..KEY_COUNT).map(|number| format!("d{}-{number}", self.seed)).collect()
     }
@@ -87,7 +86,7 @@ impl Generator {
         }
     }
 
-    /// Commands between `MULTI` and `EXEC`, or `DISCARD`.
+    /// Generates a `MULTI` block that ends in `EXEC` or `DISCARD`.
     fn transaction(&mut self) -> Vec<Command> {
         let mut commands = vec![self.bare_command("multi")];
         for _ in 0..self.rng.random_range(0..4) {
@@ -106,7 +105,7 @@ impl Generator {
         let terminator = if self.rng.random_ratio(1, 5) { "discard" } else { "exec" };
         commands.push(self.bare_command(terminator));
         if self.rng.random_ratio(1, 4) {
-            // As a lock is released without a script.
+            // The pattern for releasing a lock without a script.
             let key = self.key();
             let single_key_command =
                 |word: &str| Command::new(vec![word.into(), key.clone()], vec![key.clone()], false);
@@ -122,7 +121,7 @@ impl Generator {
         commands
     }
 
-    /// A client that does not notice that it was refused its database.
+    /// Simulates a client that ignores a failed `SELECT`.
     fn set_in_other_database(&mut self) -> Vec<Command> {
         let select = |number: &str| Command::new(vec!["SELECT".into(), number.into()], Vec::new(), false);
         vec![select("99"), self.set(), select("0")]
@@ -150,7 +149,7 @@ impl Generator {
     }
 
     fn owner(&mut self) -> String {
-        // The first ones most often, so that owners match.
+        // Favor the first two owners so that owners often match.
         let candidates = if self.rng.random_ratio(4, 5) { 2 } else { OWNERS.len() };
         OWNERS[self.rng.random_range(0..candidates)].to_owned()
     }
@@ -168,7 +167,7 @@ impl Generator {
         }
     }
 
-    /// `SET … NX` with a time to live.
+    /// Generates `SET … NX` with a TTL.
     fn set(&mut self) -> Command {
         let key = self.key();
         let mut args = vec![self.random_case("set"), key.clone(), self.owner()];
@@ -281,7 +280,7 @@ impl Generator {
         Command { depends_on_ttl, ..Command::new(args, keys, script.returns_ttl) }
     }
 
-    /// A script that is loaded, is there then, and is run by its name.
+    /// Generates commands that load a script, check that it exists, and run it by its SHA-1.
     fn load_and_evalsha(&mut self) -> Vec<Command> {
         let number = self.rng.random_range(0..SCRIPTS.len());
         let (script, name) = (SCRIPTS[number], self.script_shas[number].clone());
@@ -292,7 +291,7 @@ impl Generator {
         vec![plain(["SCRIPT", "LOAD", script.body]), plain(["SCRIPT", "EXISTS", &name]), call]
     }
 
-    /// Commands that get an error, most of them.
+    /// Picks a command that is likely to be rejected.
     fn invalid_command(&mut self) -> Command {
         let key = self.key();
         let line = *INVALID_COMMANDS.choose(&mut self.rng).unwrap_or(&"");

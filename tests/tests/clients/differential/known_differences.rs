@@ -1,29 +1,28 @@
-//! In what a node answers differently on purpose. Nothing else may differ.
+//! The intentional differences between a node's replies and those of Redis. Any other difference fails the test.
 
 use super::generate::Command;
 
-/// A difference that is meant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum KnownDifference {
-    /// A lock is not given to another owner by SET: Redis overwrites.
+    /// `SET` cannot transfer a lock to another owner. Redis overwrites the value.
     ChangesOwner,
-    /// The time to live of a held lock can be set, not removed: Redis does that with SET without a time.
+    /// The TTL of a held lock can be changed but not removed. Redis removes it on a `SET` without a TTL.
     RemovesTtl,
-    /// A lock that was taken without a time to live has the longest one there is, by the policy `allow`: at Redis it
-    /// has none.
+    /// Under the `allow` policy, a lock acquired without a TTL gets the maximum TTL. In Redis, it never expires.
     NoTtl,
-    /// The time to live is within the limits of the namespace, 100 ms and 24 h.
+    /// The TTL must be within the namespace's limits, 100 ms to 24 h.
     TtlRange,
-    /// A script that ends in an error has no effect, and its error does not name the line as Redis does.
+    /// A script that raises an error has no effect, and unlike in Redis, the error has no line number.
     ScriptError,
-    /// Locks that one command took hang on one lease: their time is set together, by a command that names all of them.
+    /// Locks acquired by one command share a lease, so their TTL can only be set by a command that names all of them.
     AcquiredTogether,
-    /// One command or transaction takes, or extends, or releases, all for one owner and one time: Redis also mixes.
+    /// A command or transaction either acquires, extends or releases locks, all with the same owner and TTL. Redis
+    /// allows any mix.
     MixedOperations,
-    /// A transaction with a command that ends in an error is not carried out: Redis carries out the others.
+    /// A transaction is aborted if one of its commands fails. Redis executes the remaining commands.
     AbortedTransaction,
-    /// A client that was refused its database is refused its locks, too: Redis lets it go on in the database where it
-    /// was.
+    /// After a failed `SELECT`, the client's lock commands are rejected too. Redis keeps the client on its previous
+    /// database.
     UnsupportedDatabase,
 }
 
@@ -32,7 +31,7 @@ use KnownDifference::{
     UnsupportedDatabase,
 };
 
-/// Words in a node's error reply by which a refusal is known.
+/// Substrings of a node's error replies that identify each difference.
 const REJECTION_MESSAGES: [(&str, KnownDifference); 9] = [
     ("only database 0 exists: nothing was done", UnsupportedDatabase),
     ("is not between 100 and 86400000", TtlRange),
@@ -46,8 +45,8 @@ const REJECTION_MESSAGES: [(&str, KnownDifference); 9] = [
 ];
 
 impl KnownDifference {
-    /// Which one these two replies to a command show; None: they must not differ. `without_ttl`: one of its keys may
-    /// have no time to live at Redis.
+    /// Returns the known difference that explains the two replies, or `None` if they should have matched. `without_ttl`
+    /// indicates that one of the command's keys may have no TTL in Redis.
     pub(crate) fn classify(command: &Command, redis: &[u8], node: &[u8], without_ttl: bool) -> Option<Self> {
         let (redis_text, node_text) = (String::from_utf8_lossy(redis), String::from_utf8_lossy(node));
         if let Some((_, difference)) = REJECTION_MESSAGES.iter().find(|(message, _)| node_text.contains(message)) {

@@ -1,4 +1,4 @@
-//! What the differential test of the Redis door is made of.
+//! Support code for the differential test of the Redis API.
 
 pub(crate) mod fixed_commands;
 pub(crate) mod generate;

@@ -1,16 +1,15 @@
-//! Scripts in the shapes that lock libraries send, and some about how values become replies.
+//! Scripts modeled on those that lock libraries send, and scripts that test how Lua values are converted to replies.
 
-/// A script with what it is called with.
+/// A script, and the keys and arguments that it expects.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Script {
     pub(crate) body: &'static str,
     pub(crate) keys: KeyCount,
     pub(crate) args: ScriptArgs,
-    /// What it answers depends on the time left.
+    /// Whether the reply depends on the remaining TTL.
     pub(crate) returns_ttl: bool,
 }
 
-/// How many keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyCount {
     None,
@@ -18,7 +17,6 @@ pub(crate) enum KeyCount {
     OneToThree,
 }
 
-/// Which arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScriptArgs {
     None,
@@ -130,7 +128,7 @@ pub(crate) const SCRIPTS: &[Script] = &[
         returns_ttl: true,
     },
     Script { body: "return redis.call('ttl', KEYS[1])", keys: KeyCount::One, args: ScriptArgs::None, returns_ttl: true },
-    // How values become replies.
+    // Conversion of Lua values to replies.
     keyless("return 3.99"),
     keyless("return -3.99"),
     keyless("return 'text'"),
@@ -155,7 +153,7 @@ pub(crate) const SCRIPTS: &[Script] = &[
     keyless("return KEYS[1]"),
 ];
 
-/// These end in an error: at Redis possibly after some of their effects, at a node without any.
+/// Scripts that raise an error. Redis may apply some of their effects first; a node applies none.
 pub(crate) const FAILING_SCRIPTS: &[Script] = &[
     single_key("return redis.call('get')", ScriptArgs::None),
     single_key("return redis.call('get', KEYS[1], 'too', 'many')", ScriptArgs::None),

@@ -1,12 +1,12 @@
-//! The versions of published libraries are in one file: `tests/clients/versions.toml`. What has to name them once more
-//! says the same.
+//! Third-party library versions are pinned in `tests/clients/versions.toml`. Checks that every file that repeats a
+//! version agrees with it.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-/// Names in the file, and what the pages call them.
+/// Maps names in the versions file to the names used in the documentation.
 const DOCUMENTED_NAMES: [(&str, &str); 12] = [
     ("redis", "redis-py"),
     ("ioredis", "ioredis"),
@@ -22,7 +22,7 @@ const DOCUMENTED_NAMES: [(&str, &str); 12] = [
     ("dapr", "dapr"),
 ];
 
-/// Names in the file, and the properties of the Java client's project that say the same.
+/// Maps names in the versions file to properties in the Java client's POM.
 const JAVA_POM_PROPERTIES: [(&str, &str); 2] = [
     ("net.javacrumbs.shedlock:shedlock-provider-redis-spring", "shedlock.version"),
     ("org.springframework.integration:spring-integration-redis", "spring-integration.version"),
@@ -33,7 +33,7 @@ fn read_repo_file(path: &str) -> Result<String> {
     fs::read_to_string(&path).with_context(|| path.display().to_string())
 }
 
-/// Names and versions of a table.
+/// Returns the names and versions in one TOML table.
 fn parse_table(versions: &str, name: &str) -> Vec<(String, String)> {
     let lines = versions.lines().skip_while(|line| *line != format!("[{name}]")).skip(1);
     let pins = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once(" = "));

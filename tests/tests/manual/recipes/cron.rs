@@ -1,4 +1,4 @@
-//! Cron jobs and scripts.
+//! Tests the recipe for cron jobs and scripts.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -11,7 +11,7 @@ use leasehold_tests::DevNode;
 use super::host::{Host, wait_for_first_to_print};
 use super::page::{CRON_HEADING, Recipe};
 
-/// Where the page has its programs.
+/// The directory in which the recipe expects its programs.
 const BIN_DIR: &str = "/usr/local/bin";
 const EXIT_NOT_ACQUIRED: i32 = 75;
 const EXIT_LOCK_LOST: i32 = 76;
@@ -24,13 +24,13 @@ async fn cron_job_runs_on_one_host_only() -> Result<()> {
     let job = dir.path().join("backup");
     fs::write(&job, "#!/bin/sh\necho made a backup\n")?;
     fs::set_permissions(&job, fs::Permissions::from_mode(0o755))?;
-    // The first five say when.
+    // The first five fields are the schedule.
     let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
     let command = command.replace(BIN_DIR, &dir.path().display().to_string());
     let hosts = ["anna", "ben"].map(|name| Host::start_shell(name, dir.path(), &dev, &command));
     let mut hosts = hosts.into_iter().collect::<Result<Vec<_>>>()?;
     let first = wait_for_first_to_print(&hosts, "made a backup").await?;
-    // By its clock it is time only now, and the backup has been made.
+    // Simulate a host with a slow clock, which starts the job after the backup has finished.
     hosts.push(Host::start_shell("carla", dir.path(), &dev, &command)?);
     let _first = hosts.swap_remove(first);
     for host in &mut hosts {
@@ -40,15 +40,15 @@ async fn cron_job_runs_on_one_host_only() -> Result<()> {
     Ok(())
 }
 
-/// Commands that print their process id.
+/// Commands that print the id of the process that they leave running.
 const LONG_RUNNING_COMMAND: &str = "echo $$; exec sleep 1000";
 const FORKING_COMMAND: &str = "sleep 1000 >/dev/null 2>&1 & echo $!";
 
-/// A tool of the table, with a lock of its own.
+/// A locking tool from the recipe's comparison table, with its own lock.
 struct LockTool<'a> {
     dev: &'a DevNode,
     dir: &'a Path,
-    /// What stands before the command, and the same for one who does not wait.
+    /// The command prefix that waits for the lock. `try_lock_prefix` is the nonblocking variant.
     lock_prefix: String,
     try_lock_prefix: String,
 }
@@ -64,7 +64,7 @@ impl LockTool<'_> {
     }
 }
 
-/// The process id that was printed.
+/// Waits for the host to print a process id and returns it.
 async fn read_pid(host: &Host) -> Result<u32> {
     host.wait_for_output("\n").await?;
     host.output().lines().next().and_then(|line| line.parse().ok()).with_context(|| host.output())

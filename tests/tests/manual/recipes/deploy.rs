@@ -1,4 +1,4 @@
-//! A lock around a deploy or Terraform.
+//! Tests the recipe for locking around a deploy or a Terraform run.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +12,7 @@ use super::host::Host;
 use super::page::{DEPLOY_HEADING, Recipe};
 
 const EXIT_LOCK_LOST: i32 = 76;
-/// Something to apply that needs no provider. It shows who has the lock meanwhile.
+/// A Terraform configuration that needs no provider. It prints the lock's holder while it is being applied.
 const MAIN_TF: &str = r#"
 resource "terraform_data" "subnet" {
   provisioner "local-exec" {
@@ -21,7 +21,7 @@ resource "terraform_data" "subnet" {
 }
 "#;
 
-/// The blocks of the recipe.
+/// The code blocks of the recipe.
 struct DeployRecipe {
     deploy_command: String,
     denied_output: String,
@@ -37,8 +37,8 @@ impl DeployRecipe {
             (recipe.next_block("sh")?, recipe.next_block("text")?, recipe.next_block("sh")?);
         Ok(Self {
             deploy_command: deploy,
-            denied_output: denied_output,
-            force_release_command: force_release_command,
+            denied_output,
+            force_release_command,
             terraform_command: recipe.next_block("sh")?,
             freeze_command: recipe.next_block("sh")?,
         })
@@ -76,7 +76,7 @@ async fn deploy_lock_shows_holder_and_can_be_force_released() -> Result<()> {
 #[test]
 fn terraform_apply_runs_under_lock() -> Result<()> {
     let page = DeployRecipe::read()?;
-    // It looks for newer versions of itself otherwise.
+    // `CHECKPOINT_DISABLE` stops Terraform from checking for updates.
     if Command::new("terraform").arg("version").env("CHECKPOINT_DISABLE", "1").output().is_err() {
         leasehold_testkit::report_skipped("terraform is not installed; its recipe is not run");
         return Ok(());

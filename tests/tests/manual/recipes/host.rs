@@ -1,4 +1,4 @@
-//! A machine on which something of the page runs.
+//! A simulated host that runs a program from a recipe.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -10,7 +10,7 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 use leasehold_tests::DevNode;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-/// Dropped, all of it is killed.
+/// A process group that is killed on drop.
 pub(crate) struct Host {
     name: String,
     child: Child,
@@ -18,7 +18,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Starts a program in a folder of its own, with an empty input.
+    /// Starts a program in its own directory, with empty standard input.
     pub(crate) fn start(name: &str, dir: &Path, dev: &DevNode, mut program: Command) -> Result<Self> {
         let home = dir.join(name);
         fs::create_dir_all(&home)?;
@@ -29,14 +29,14 @@ impl Host {
         Ok(Self { name: name.to_owned(), child: program.spawn()?, log })
     }
 
-    /// Starts lines of shell.
+    /// Starts a shell script.
     pub(crate) fn start_shell(name: &str, dir: &Path, dev: &DevNode, script: &str) -> Result<Self> {
         let mut shell = Command::new("sh");
         shell.args(["-c", script]);
         Self::start(name, dir, dev, shell)
     }
 
-    /// What it has printed.
+    /// Returns the combined stdout and stderr so far.
     pub(crate) fn output(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -47,12 +47,12 @@ impl Host {
         outcome.with_context(|| self.output())
     }
 
-    /// Sends a signal to all that was started here. A command under `leasehold lock` has a group of its own.
+    /// Sends a signal to the host's process group. A command run by `leasehold lock` is in a separate group.
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         Ok(kill_process_group(self.pid()?, signal)?)
     }
 
-    /// `kill -9` of the program alone.
+    /// Sends SIGKILL to the main process only.
     pub(crate) fn kill(&self) -> Result<()> {
         Ok(kill_process(self.pid()?, Signal::KILL)?)
     }
@@ -71,20 +71,20 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // What has ended cannot be killed, and need not.
+        // The processes may have already exited.
         let _ = self.signal(Signal::KILL);
         let _ = self.child.wait();
     }
 }
 
-/// The first host that has said these words.
+/// Waits until a host has printed `text`, and returns its index.
 pub(crate) async fn wait_for_first_to_print(hosts: &[Host], text: &str) -> Result<usize> {
     let check = || async { hosts.iter().position(|host| host.output().contains(text)) };
     let outcome = eventually(CLUSTER_TIMEOUT, &format!("somebody says {text:?}"), check).await;
     outcome.with_context(|| hosts.iter().map(|host| format!("{}: {}\n", host.name, host.output())).collect::<String>())
 }
 
-/// Waits until so many wait for a lock.
+/// Waits until the lock has exactly `count` waiters.
 pub(crate) async fn wait_for_waiters(dev: &DevNode, lock: &str, count: u64) -> Result<()> {
     let check = || async { (dev.waiter_count(lock) == Some(count)).then_some(()) };
     eventually(CLUSTER_TIMEOUT, &format!("{count} wait for {lock}"), check).await

@@ -1,4 +1,4 @@
-//! One leader among replicas.
+//! Tests the leader election recipe.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -17,31 +17,32 @@ use super::page::{LEADER_HEADING, Recipe};
 
 const LOCK: &str = "report";
 const LEADER_MESSAGE: &str = "leading under token ";
-/// Where the program in TypeScript has its storage.
+/// The storage address used by the TypeScript program.
 const STORAGE_ADDRESS: &str = "127.0.0.1:8000";
 
-/// What the replicas write to.
+/// The storage that the replicas write to.
 trait FencedStorage {
-    /// The token of the last write that was not refused.
+    /// Returns the fencing token of the last accepted write.
     fn last_token(&self) -> Option<u64>;
-    /// Writes under a token, as a leader would.
+    /// Writes with the given fencing token, as a leader would.
     fn write(&self, token: u64) -> Result<()>;
 }
 
-/// Waits until the holder of the lock has written, under a token above `before`. Returns that.
+/// Waits until the lock's holder has written with a token greater than `before`, and returns that token.
 async fn wait_for_leader_write(dev: &DevNode, storage: &impl FencedStorage, before: u64) -> Result<u64> {
     let check =
         || async { storage.last_token().filter(|token| *token > before && dev.holder_token(LOCK) == Some(*token)) };
     eventually(CLUSTER_TIMEOUT, "a leader writes", check).await
 }
 
-/// The place of the replica that leads under this token.
+/// Returns the index of the replica that leads with `token`.
 fn leader_index(replicas: &[Host], token: u64) -> Result<usize> {
     let is_leader = |replica: &Host| replica.output().contains(&format!("{LEADER_MESSAGE}{token}"));
     replicas.iter().position(is_leader).with_context(|| format!("nobody says that it leads under {token}"))
 }
 
-/// The leader is paused, and wakes up under another one. Then somebody writes who leads later. Returns the last token.
+/// Pauses the leader and resumes it after another replica has taken over. Then writes with a higher token, as a future
+/// leader would. Returns the final leader's token.
 async fn exercise_failover(dev: &DevNode, replicas: &[Host], storage: &impl FencedStorage) -> Result<u64> {
     let first = wait_for_leader_write(dev, storage, 0).await?;
     wait_for_waiters(dev, LOCK, replicas.len() as u64 - 1).await?;
@@ -55,7 +56,8 @@ async fn exercise_failover(dev: &DevNode, replicas: &[Host], storage: &impl Fenc
     wait_for_leader_write(dev, storage, second).await
 }
 
-/// The replicas, each with a program that `make` puts into its home. They begin in an outage, and live on.
+/// Starts the replicas, using `make_command` to set up the program in each home directory. They start while the node is
+/// paused and must survive that outage.
 async fn start_replicas(
     dev: &DevNode,
     dir: &Path,
@@ -75,11 +77,11 @@ async fn start_replicas(
     Ok(Some(replicas))
 }
 
-/// The database of the program in Python, in this folder.
+/// The Python program's SQLite database, in the given directory.
 struct Database<'a>(&'a Path);
 
 impl Database<'_> {
-    /// Runs statements, and returns the token of the table.
+    /// Executes SQL statements and returns the token stored in the table.
     fn run(&self, statements: &str) -> Result<u64> {
         let program = "import sqlite3, sys
 database = sqlite3.connect('report.db')
@@ -102,7 +104,7 @@ impl FencedStorage for Database<'_> {
     }
 }
 
-/// The service behind the program in TypeScript. It tells what it does with each write.
+/// The storage service for the TypeScript program. It prints the outcome of each write.
 struct StorageService {
     host: Host,
     address: String,
@@ -137,13 +139,13 @@ impl FencedStorage for StorageService {
     }
 }
 
-/// The SQL and the programs of the recipe.
+/// Returns the recipe's SQL, Python and TypeScript blocks.
 fn recipe_blocks() -> Result<[String; 3]> {
     let mut recipe = Recipe::read(LEADER_HEADING)?;
     Ok([recipe.next_block("sql")?, recipe.next_block("python")?, recipe.next_block("ts")?])
 }
 
-/// Takes longer than 5 s: the outage, and the locks of replicas that are paused or killed run out.
+/// Takes longer than 5 s: it includes an outage, and the locks of paused or killed replicas must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()> {
     let [table, program, _] = recipe_blocks()?;
@@ -164,7 +166,7 @@ async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()
     wait_for_leader_write(&dev, &database, last).await.map(drop)
 }
 
-/// Takes longer than 5 s: the outage, and the lock of a replica that is paused runs out.
+/// Takes longer than 5 s: it includes an outage, and the lock of a paused replica must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn typescript_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()> {
     let [.., program] = recipe_blocks()?;

@@ -1,4 +1,4 @@
-//! Migrations when several pods start.
+//! Tests the recipe for running migrations when several pods start.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use super::host::{Host, wait_for_first_to_print, wait_for_waiters};
 use super::page::{MIGRATIONS_HEADING, Recipe};
 
-/// Does what is not done yet, as migration tools do. It takes until somebody writes to the pipe.
+/// An idempotent script, like a real migration tool. It blocks until the test writes to the pipe.
 const MIGRATE_SCRIPT: &str = "#!/bin/sh
 [ ! -e ../broken ] || exit 3
 [ ! -e ../done ] || { echo nothing to do; exit; }
@@ -52,7 +52,7 @@ async fn one_pod_migrates_and_others_skip_migration() -> Result<()> {
     for pod in &mut pods {
         ensure!(pod.wait_for_exit().await?.success(), "{}", pod.output());
     }
-    // `leasehold lock` tells for whom it waits.
+    // Filter out the messages in which `leasehold lock` reports the current holder.
     let script_output =
         |output: String| output.lines().filter(|line| !line.starts_with("leasehold:")).collect::<Vec<_>>().join(", ");
     let output = [second, 1 - second].map(|pod| script_output(pods[pod].output()));

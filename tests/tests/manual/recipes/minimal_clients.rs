@@ -1,4 +1,4 @@
-//! The minimal clients in clients/examples, and the gRPC calls of docs/http.md.
+//! Tests the minimal clients in clients/examples, and the gRPC calls in docs/http.md.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ use super::page::page_code_blocks;
 const PAGE: &str = "http.md";
 const EXAMPLES_DIR: &str = "clients/examples";
 const LOCK: &str = "orders";
-/// By language.
+/// The example file for each language.
 const PROGRAMS: [(&str, &str); 4] =
     [("Python", "smallest.py"), ("JavaScript", "smallest.mjs"), ("Go", "smallest.go"), ("Java", "Smallest.java")];
 
@@ -26,7 +26,7 @@ fn http_page_links_to_every_minimal_client() -> Result<()> {
     Ok(())
 }
 
-/// The programs that can run here.
+/// Returns a command for each example whose runtime is installed.
 fn runnable_programs() -> Result<Vec<(&'static str, Command)>> {
     let runners = [tools::python(&["http.client"])?, tools::node(&[])?, tools::go("smallest")?, tools::java()?];
     let installed = PROGRAMS.into_iter().zip(runners).filter_map(|((name, file), runner)| Some((name, file, runner?)));

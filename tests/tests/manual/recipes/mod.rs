@@ -1,4 +1,4 @@
-//! docs/recipes.md and docs/http.md: what they show is run as it stands, by real nodes and processes.
+//! Runs the examples in docs/recipes.md and docs/http.md verbatim, with real nodes and processes.
 
 mod cron;
 mod deploy;

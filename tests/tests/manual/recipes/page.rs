@@ -1,4 +1,4 @@
-//! The recipes of the page.
+//! Reads the recipes from docs/recipes.md.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
@@ -6,20 +6,19 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use leasehold_tests::{CodeBlock, code_blocks};
 
-/// Each has a test of its own.
+/// The recipe headings. Each recipe has its own test.
 pub(crate) const SCHEDULER_HEADING: &str = "One scheduler for several hosts";
 pub(crate) const MIGRATIONS_HEADING: &str = "Migrations at pod startup";
 pub(crate) const CRON_HEADING: &str = "Cron jobs and scripts";
 pub(crate) const DEPLOY_HEADING: &str = "Deploys and Terraform";
 pub(crate) const LEADER_HEADING: &str = "Leader election";
 
-/// What a page shows.
 pub(crate) fn page_code_blocks(page: &str) -> Result<Vec<CodeBlock>> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     Ok(code_blocks(&std::fs::read_to_string(file)?))
 }
 
-/// The blocks of a recipe that were not used yet.
+/// The code blocks of a recipe that have not been used yet.
 pub(crate) struct Recipe(VecDeque<CodeBlock>);
 
 impl Recipe {
@@ -27,7 +26,7 @@ impl Recipe {
         Ok(Self(page_code_blocks("recipes.md")?.into_iter().filter(|block| block.heading == heading).collect()))
     }
 
-    /// The next block, which has to be in this language.
+    /// Returns the next block, which must be in `language`.
     pub(crate) fn next_block(&mut self, language: &str) -> Result<String> {
         let next = self.0.pop_front().with_context(|| format!("docs/recipes.md has no {language} here any more"))?;
         ensure!(next.language == language, "not {language}, but {}:\n{}", next.language, next.text);

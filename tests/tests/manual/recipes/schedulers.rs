@@ -1,4 +1,4 @@
-//! One scheduler for several hosts.
+//! Tests the recipe for running one scheduler across several hosts.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use super::host::{Host, wait_for_first_to_print, wait_for_waiters};
 use super::page::{Recipe, SCHEDULER_HEADING};
 
-/// A task that is due every second. It says when it is sent.
+/// A Celery task that is due every second. Prints a line each time the task is published.
 const CELERY_TASKS: &str = r#"
 from celery import Celery, signals
 
@@ -26,7 +26,7 @@ def sent(**_):
     print("the task is sent", flush=True)
 "#;
 
-/// The hosts but the one that runs the jobs, which is killed.
+/// Kills the host that runs the jobs and returns the remaining hosts.
 async fn kill_active_host(mut hosts: Vec<Host>, dev: &DevNode, lock: &str, marker: &str) -> Result<Vec<Host>> {
     let first = wait_for_first_to_print(&hosts, marker).await?;
     wait_for_waiters(dev, lock, hosts.len() as u64 - 1).await?;
@@ -43,7 +43,7 @@ async fn celery_beat_runs_on_one_host_and_fails_over() -> Result<()> {
     let Some(python) = tools::python(&["celery"])? else { return Ok(()) };
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     fs::write(dir.path().join("tasks.py"), CELERY_TASKS)?;
-    // Its own script stands wherever the package was installed.
+    // Use a wrapper, because the location of Celery's own script depends on the installation.
     let celery = dir.path().join("celery");
     fs::write(&celery, format!("#!/bin/sh\nexec '{}' -m celery \"$@\"\n", python.command().get_program().display()))?;
     fs::set_permissions(&celery, fs::Permissions::from_mode(0o755))?;
@@ -58,7 +58,7 @@ async fn celery_beat_runs_on_one_host_and_fails_over() -> Result<()> {
     wait_for_first_to_print(&hosts, "the task is sent").await.map(drop)
 }
 
-/// Takes longer than 5 s: the lock of a program that was killed runs out.
+/// Takes longer than 5 s: the lock of a killed program must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apscheduler_runs_on_one_host_and_stops_when_lock_is_lost() -> Result<()> {
     let mut recipe = Recipe::read(SCHEDULER_HEADING)?;

@@ -1,4 +1,4 @@
-//! "One node" and "Three nodes".
+//! The "One node" and "Three nodes" runbooks.
 
 use anyhow::{Context, Result};
 
@@ -9,13 +9,13 @@ pub(crate) async fn one_node(deployment: &mut Deployment, runbook: &mut Runbook)
     deployment.serve(1, &runbook.expect_command("leasehold serve --data-dir")?)?;
     deployment.wait_until_healthy().await?;
     deployment.acquire_canary().await?;
-    // It keeps its data.
+    // The node must keep its data across a restart.
     deployment.machine(1).kill()?;
     deployment.machine(1).start()?;
     Ok(())
 }
 
-/// Forms a cluster of three nodes by the commands for systemd alone.
+/// Bootstraps a three-node cluster using only the systemd commands.
 pub(crate) async fn three_nodes_with_systemd(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     runbook.expect_command("leasehold serve --node-id 1")?;
     deployment.set_up = std::iter::from_fn(|| runbook.next_command()).collect();
@@ -34,7 +34,7 @@ pub(crate) async fn three_nodes(deployment: &mut Deployment, runbook: &mut Runbo
     let first = runbook.expect_command("leasehold serve --node-id 1")?;
     let (node_args, peers) = first.split_once(" --peers ").context("all nodes are listed")?;
     for id in 1..=3 {
-        // "Its own id and addresses, and the same --peers."
+        // Each node gets its own id and addresses, and the same `--peers`.
         let node_args =
             node_args.replace("--node-id 1", &format!("--node-id {id}")).replace("10.0.0.1:", &format!("10.0.0.{id}:"));
         deployment.serve(id, &format!("{node_args} --peers {peers}"))?;
@@ -42,7 +42,7 @@ pub(crate) async fn three_nodes(deployment: &mut Deployment, runbook: &mut Runbo
     deployment.wait_until_healthy().await?;
     deployment.acquire_canary().await?;
     deployment.check_fault_tolerance().await?;
-    // systemd takes over, with the same data.
+    // Switch to systemd, keeping the same data.
     deployment.set_up.clear();
     while let Some(command) = runbook.next_command() {
         deployment.set_up.push(command);

@@ -1,5 +1,5 @@
-//! The machines of the page, on this one: its addresses are ports of loopback here, and its paths lie in a temporary
-//! folder for each machine.
+//! Simulates the machines from the runbooks on the local host. Their addresses map to loopback ports, and their paths
+//! map to a temporary directory per machine.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,19 +19,20 @@ use super::load::BackgroundLoad;
 use super::machine::{Machine, PAGE_PORTS};
 use super::page::Runbook;
 
-/// As many as the page has.
+/// The number of machines in the documentation.
 const MACHINES: u64 = 4;
-/// Folders of the page's machines.
+/// System directories that are redirected into each machine's root directory.
 const SYSTEM_DIRS: [&str; 3] = ["/var/lib/", "/etc/", "/usr/local/bin/"];
-/// Where a release build lies in a checkout.
+/// Path of the release build, relative to the repository root.
 const RELEASE_BINARY: &str = "target/release/leasehold";
-/// A link on the desk that replaces it. The path of the binary may need quoting.
+/// A symlink in the work directory that replaces the release binary. It is needed because the real path may require
+/// quoting.
 const BINARY_LINK: &str = "leasehold-under-test";
-/// What the page calls a backup. It must not be written into the checkout.
+/// The backup file name used in the documentation. The file must not be written into the repository.
 const BACKUP_FILE: &str = "leasehold.backup";
-/// What a person's shell has here: output in one piece, and the journal of this machine's node.
+/// Prepended to every shell command. Merges stderr into stdout and fakes `journalctl` with the node's log.
 const SHELL_PRELUDE: &str = "exec 2>&1\njournalctl() { cat \"$JOURNAL\"; }\n";
-/// What the page means by nearly the same.
+/// Maximum difference in applied index for nodes to count as caught up.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// A lock that is held from the first runbook to the last.
 const CANARY_LOCK: &str = "held";
@@ -39,22 +40,23 @@ const CANARY_TTL: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Deployment {
     machines: BTreeMap<u64, Machine>,
-    /// The commands that set a machine up.
+    /// The commands that set up a machine.
     pub(crate) set_up: Vec<String>,
     canary_token: Option<Token>,
-    /// How clients open connections since they have the secret.
+    /// The dialer that clients use once they have the secret.
     tls_dialer: Option<Dialer>,
     dir: TempDir,
 }
 
-/// Where commands of the page are typed.
+/// The directory in which the documented commands run.
 const WORK_DIR: &str = "desk";
 
 fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// A folder with all that the checkout has. What a command of the page writes beside it does not land there.
+/// Creates a work directory with symlinks to everything in the repository root, so that files created by commands do
+/// not end up in the repository.
 fn set_up_work_dir(work_dir: &Path) -> Result<()> {
     std::fs::create_dir(work_dir)?;
     for entry in std::fs::read_dir(repo_root().canonicalize()?)? {
@@ -85,18 +87,18 @@ impl Deployment {
         self.machines.get_mut(&id).unwrap_or_else(|| panic!("the page has {MACHINES} machines, not {id}"))
     }
 
-    /// The file of the secret on this machine.
+    /// Returns the path of the secret file on machine `id`.
     pub(crate) fn secret_file(&self, id: u64) -> PathBuf {
         self.machines[&id].root.join("etc/leasehold/secret")
     }
 
-    /// From now on clients read the secret of the first machine.
+    /// Makes new clients connect over TLS, using the first machine's secret.
     pub(crate) fn enable_client_tls(&mut self) -> Result<()> {
         self.tls_dialer = Some(dialer_from_secret(&self.secret_file(1))?);
         Ok(())
     }
 
-    /// Whether clients have the secret.
+    /// Returns whether clients use TLS.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.tls_dialer.is_some()
     }
@@ -105,22 +107,21 @@ impl Deployment {
         self.tls_dialer.clone().unwrap_or_default()
     }
 
-    /// Lets clients work.
     pub(crate) async fn start_load(&self) -> Result<BackgroundLoad> {
         BackgroundLoad::start(&self.endpoints(), &self.dialer()).await
     }
 
-    /// Machines whose nodes run.
+    /// Returns the ids of the machines whose nodes are running.
     pub(crate) fn running_ids(&self) -> Vec<u64> {
         self.machines.iter().filter(|(_, machine)| machine.is_running()).map(|(id, _)| *id).collect()
     }
 
-    /// Where clients reach the nodes that run.
+    /// Returns the client addresses of the running nodes.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.machines.values().filter(|machine| machine.is_running()).map(Machine::client_address).collect()
     }
 
-    /// What the page says, as it is on this machine of it.
+    /// Rewrites the documented addresses and paths in `text` to their local equivalents for machine `id`.
     fn localize(&self, id: u64, text: &str) -> Result<String> {
         let mut text = text.replace(RELEASE_BINARY, BINARY_LINK);
         for (other, machine) in &self.machines {
@@ -132,7 +133,7 @@ impl Deployment {
             }
         }
         let root = self.machines[&id].root.to_string_lossy();
-        // Some of it may have been translated before.
+        // Parts of the text may have been rewritten already, so undo that first.
         text = text.replace(&*root, "").replace(&format!("/{BACKUP_FILE}"), BACKUP_FILE);
         text = text.replace(BACKUP_FILE, &format!("{root}/{BACKUP_FILE}"));
         Ok(SYSTEM_DIRS.iter().fold(text, |text, dir| text.replace(dir, &format!("{root}{dir}"))))
@@ -144,13 +145,13 @@ impl Deployment {
         Ok(format!("{}:{}:{}", installed.display(), build_dir.display(), std::env::var("PATH")?))
     }
 
-    /// Starts a node by a `leasehold serve` of the page.
+    /// Starts a node with a documented `leasehold serve` command.
     pub(crate) fn serve(&mut self, id: u64, command: &str) -> Result<()> {
         let (command, path) = (self.localize(id, command)?, self.path_env(id)?);
         self.machine(id).serve(&command, &path, &repo_root())
     }
 
-    /// What systemd does to start a node.
+    /// Emulates systemd by running the unit's `ExecStart` command.
     fn start_unit(&mut self, id: u64) -> Result<()> {
         let unit = self.machines[&id].root.join("etc/systemd/system/leasehold.service");
         let unit = fs::read_to_string(unit).context("no unit is installed")?;
@@ -159,7 +160,7 @@ impl Deployment {
         self.serve(id, command)
     }
 
-    /// Runs a command of the page on a machine, and returns what it prints.
+    /// Runs a documented command on a machine and returns its output.
     pub(crate) async fn run(&mut self, id: u64, command: &str) -> Result<String> {
         let args: Vec<&str> = command.split(" #").next().unwrap_or_default().split_whitespace().collect();
         match args[..] {
@@ -180,7 +181,7 @@ impl Deployment {
         Ok(String::new())
     }
 
-    /// Runs a command that changes no node's process.
+    /// Runs a command that does not start or stop a node.
     pub(crate) async fn run_in_shell(&self, id: u64, command: &str) -> Result<String> {
         let machine = &self.machines[&id];
         let secret = if self.is_encrypted() { self.secret_file(id).into_os_string() } else { OsString::new() };
@@ -200,7 +201,7 @@ impl Deployment {
         Ok(printed)
     }
 
-    /// Runs all commands of a runbook one after the other.
+    /// Runs all remaining commands of a runbook in order.
     pub(crate) async fn run_all(&mut self, id: u64, runbook: &mut Runbook) -> Result<()> {
         while let Some(command) = runbook.next_command() {
             self.run(id, &command).await?;
@@ -208,7 +209,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Sets up a machine by the commands of the page, and starts its node.
+    /// Sets up a machine with the documented commands and starts its node.
     pub(crate) async fn set_up(&mut self, id: u64) -> Result<()> {
         for command in self.set_up.clone() {
             self.run(id, &command).await?;
@@ -216,7 +217,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Gives keys of a machine's config file these values, as they would stand on the page.
+    /// Sets keys in a machine's config file. Values use the documented addresses and paths.
     pub(crate) fn edit_config(&self, id: u64, values: &[(&str, &str)]) -> Result<()> {
         let path = self.machines[&id].root.join("etc/leasehold/leasehold.toml");
         let text = fs::read_to_string(&path)?;
@@ -225,14 +226,14 @@ impl Deployment {
             let (prefix, entry) = (format!("{key} = "), format!("{key} = {value}"));
             match lines.iter_mut().find(|line| line.starts_with(&prefix)) {
                 Some(line) => *line = entry,
-                // The tables come last.
+                // Insert at the top, because top-level keys must precede tables.
                 None => lines.insert(0, entry),
             }
         }
         Ok(fs::write(path, self.localize(id, &lines.join("\n"))?)?)
     }
 
-    /// Gives a machine another address, and its node the settings for it.
+    /// Assigns new ports to a machine and updates its config file.
     pub(crate) fn change_address(&mut self, id: u64) -> Result<()> {
         self.machine(id).assign_new_ports()?;
         let listen = [("listen", "7400"), ("peer-listen", "7401"), ("http-listen", "7402")];
@@ -240,14 +241,14 @@ impl Deployment {
         self.edit_config(id, &listen.each_ref().map(|(key, value)| (*key, value.as_str())))
     }
 
-    /// Puts the present addresses of `peers` into the settings of some machines. Nodes read them at their next start.
+    /// Writes the current addresses of `peers` to the config files of `machines`. Nodes read them at their next start.
     pub(crate) fn set_peers(&self, machines: &[u64], peers: &[u64]) -> Result<()> {
         let peers: Vec<String> = peers.iter().map(|id| format!("{id}=10.0.0.{id}:7401")).collect();
         let peers = format!("\"{}\"", peers.join(","));
         machines.iter().try_for_each(|id| self.edit_config(*id, &[("peers", &peers)]))
     }
 
-    /// Waits until `/readyz` of this node says `ok`.
+    /// Waits until the node's `/readyz` succeeds.
     pub(crate) async fn wait_until_ready(&self, id: u64) -> Result<()> {
         let readyz_command = format!("curl -fsS http://10.0.0.{id}:7402/readyz");
         let is_ready = || async { self.run_in_shell(id, &readyz_command).await.ok().map(drop) };
@@ -256,13 +257,13 @@ impl Deployment {
             .with_context(|| self.journal_tails())
     }
 
-    /// Waits until the nodes that run are the cluster, name one leader, have applied nearly the same, and tolerate the
-    /// loss that so many should. Returns the leader.
+    /// Waits until the running nodes make up the whole cluster, agree on a leader, are caught up, and report the
+    /// expected failure tolerance. Returns the leader.
     pub(crate) async fn wait_until_healthy(&self) -> Result<u64> {
         self.wait_until_healthy_except(0).await
     }
 
-    /// The same while so many nodes of the cluster are down.
+    /// Like `wait_until_healthy`, but expects `down` members to be unavailable.
     pub(crate) async fn wait_until_healthy_except(&self, down: usize) -> Result<u64> {
         let endpoints = self.endpoints();
         let nodes = endpoints.len() + down;
@@ -296,12 +297,12 @@ impl Deployment {
         Ok(Client::connect(options).await?)
     }
 
-    /// The fencing token of the lock that is held.
+    /// Returns the fencing token of the canary lock.
     pub(crate) fn canary_token(&self) -> Option<Token> {
         self.canary_token
     }
 
-    /// Takes the lock that has to outlive what follows. Returns its fencing token.
+    /// Acquires the canary lock, which must survive the following runbooks. Returns its fencing token.
     pub(crate) async fn acquire_canary(&mut self) -> Result<Token> {
         let granted = self.client().await?.raw([CANARY_LOCK]).ttl(CANARY_TTL).run(Wait::Try).await?;
         let Acquisition::Acquired(acquired) = granted else { bail!("a free lock is not granted: {granted:?}") };
@@ -309,7 +310,7 @@ impl Deployment {
         Ok(acquired.token)
     }
 
-    /// The lock is held still, and others are granted.
+    /// Checks that the canary lock is still held and that new locks are granted.
     pub(crate) async fn ensure_serving(&self) -> Result<()> {
         let client = self.client().await?;
         let token = self.canary_token.context("a lock is held")?;
@@ -319,8 +320,8 @@ impl Deployment {
         Ok(())
     }
 
-    /// What must hold after each runbook: the cluster has a leader, and serves without as many nodes as it should be
-    /// able to lose, of which the leader is one. The lock that was held before is held still.
+    /// Checks the postcondition of every runbook: the cluster has a leader, and keeps serving after losing as many
+    /// nodes as it should tolerate, including the leader. The canary lock must still be held.
     pub(crate) async fn check_fault_tolerance(&mut self) -> Result<()> {
         let leader = self.wait_until_healthy().await?;
         let running = self.running_ids();

@@ -1,4 +1,5 @@
-//! The runbooks of docs/security.md. Clients work all the time, and each round ends with the leader killed.
+//! The runbooks in docs/security.md. Clients generate load throughout, and each rolling restart ends by killing the
+//! leader.
 
 use std::fs;
 
@@ -9,14 +10,14 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, StatusClient, dialer_from_secr
 use super::deployment::Deployment;
 use super::page::Runbook;
 
-/// Where the page's secret lies on each machine.
+/// The directory that holds the secret on each machine.
 const SECRET_DIR: &str = "/etc/leasehold";
 
 pub(crate) async fn create_secret(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     run_in_secret_dir(deployment, &runbook.expect_command("(umask 077; leasehold secret")?).await
 }
 
-/// Runs a command of the page where the secret of the first machine is, and copies that to the others.
+/// Runs a command in the first machine's secret directory, then copies the secret to the other machines.
 async fn run_in_secret_dir(deployment: &Deployment, command: &str) -> Result<()> {
     deployment.run_in_shell(1, &format!("cd {SECRET_DIR}\n{command}")).await?;
     distribute_secret(deployment)
@@ -29,7 +30,7 @@ fn distribute_secret(deployment: &Deployment) -> Result<()> {
     Ok(())
 }
 
-/// Restarts all nodes one by one. The one that leads comes last, and is killed.
+/// Restarts all nodes one at a time. The leader goes last, and is killed rather than stopped.
 async fn rolling_restart(deployment: &mut Deployment) -> Result<()> {
     let last = deployment.wait_until_healthy().await?;
     for id in deployment.running_ids().into_iter().filter(|id| *id != last) {
@@ -45,7 +46,7 @@ async fn rolling_restart(deployment: &mut Deployment) -> Result<()> {
     deployment.wait_until_healthy().await.map(drop)
 }
 
-/// Gives all nodes this setting, and restarts them under load.
+/// Sets `plaintext` and the secret file on all nodes, and restarts them under load.
 async fn restart_with_plaintext_mode(deployment: &mut Deployment, plaintext: &str, phase: &str) -> Result<()> {
     let settings = [("secret-file", format!("\"{SECRET_DIR}/secret\"")), ("plaintext", format!("\"{plaintext}\""))];
     for id in deployment.running_ids() {
@@ -64,7 +65,7 @@ pub(crate) async fn convert_to_tls(deployment: &mut Deployment, runbook: &mut Ru
     restart_with_plaintext_mode(deployment, "allow", "a restart with a secret, of clients without one").await?;
     deployment.enable_client_tls()?;
     restart_under_load(deployment, "a restart, of clients with the secret").await?;
-    // Who still needs plaintext: nobody but those who ask for metrics.
+    // Only metrics scrapes should still use plaintext.
     for id in deployment.running_ids() {
         let metrics = deployment.run_in_shell(id, &format!("curl -fsS http://10.0.0.{id}:7402/metrics")).await?;
         for api in ["grpc", "peers"] {
@@ -78,7 +79,7 @@ pub(crate) async fn convert_to_tls(deployment: &mut Deployment, runbook: &mut Ru
     runbook.ensure_all_run()
 }
 
-/// What somebody does to the lines of the secret's file.
+/// A manual edit to the lines of the secret file.
 type SecretFileEdit = fn(Vec<&str>) -> Vec<String>;
 
 pub(crate) async fn rotate_secret(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
@@ -96,7 +97,7 @@ pub(crate) async fn rotate_secret(deployment: &mut Deployment, runbook: &mut Run
             fs::write(&file, lines.join("\n") + "\n")?;
             distribute_secret(deployment)?;
         }
-        // Each node asks the others for their secrets, and a busy one may answer late.
+        // Poll, because each node queries the others for their secrets and a busy node may respond late.
         let is_last = round == "the third round";
         let is_done = |status_output: &String| {
             status_output.contains("nodes 1, 2, 3: secret ")

@@ -1,4 +1,4 @@
-//! The procedures of docs/runbook.md.
+//! The procedures in docs/runbook.md.
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
@@ -7,7 +7,7 @@ use leasehold_testkit::disk::{DISK_BYTES_DEFAULT, Disk, skip_without_disks};
 use super::deployment::Deployment;
 use super::page::Runbook;
 
-/// Exit code of a node that cannot write.
+/// Exit code of a node that hit a fatal error.
 const EXIT_INTERNAL: i32 = 70;
 const START_COMMAND: &str = "systemctl start leasehold";
 
@@ -16,7 +16,7 @@ pub(crate) async fn full_disk(deployment: &mut Deployment, runbook: &mut Runbook
         let disk = Disk::create(deployment.dir(), "small", DISK_BYTES_DEFAULT)?;
         let filled = Box::pin(fill_disk(deployment, &disk)).await;
         if filled.is_err() {
-            // Nothing may use the disk when it goes.
+            // The disk must not be in use when it is unmounted.
             deployment.machine(3).kill()?;
         }
         filled?;
@@ -25,7 +25,7 @@ pub(crate) async fn full_disk(deployment: &mut Deployment, runbook: &mut Runbook
     deployment.run(3, &runbook.expect_command("du -sh")?).await.map(drop)
 }
 
-/// Node 3 lies on this disk for a while.
+/// Moves node 3's data to `disk`, fills the disk, recovers, and moves the data back.
 async fn fill_disk(deployment: &mut Deployment, disk: &Disk) -> Result<()> {
     let mount = disk.path();
     let mount = mount.display();
@@ -43,7 +43,7 @@ async fn fill_disk(deployment: &mut Deployment, disk: &Disk) -> Result<()> {
         "{exit_status}:\n{log_tail}"
     );
     deployment.wait_until_healthy_except(1).await?;
-    // "Delete files outside the data folder."
+    // The runbook step that deletes files outside the data directory.
     disk.remove_filler()?;
     deployment.run(3, START_COMMAND).await?;
     deployment.wait_until_healthy().await?;
@@ -61,7 +61,7 @@ pub(crate) async fn no_failure_tolerance(deployment: &mut Deployment, runbook: &
     deployment.run(2, START_COMMAND).await.map(drop)
 }
 
-/// Raises the times of all nodes, one after the other.
+/// Raises the heartbeat interval and election timeouts on all nodes, one node at a time.
 pub(crate) async fn slow_disks(deployment: &mut Deployment) -> Result<()> {
     for id in deployment.running_ids() {
         let timeouts = [("heartbeat", "\"150ms\""), ("election-min", "\"300ms\""), ("election-max", "\"600ms\"")];
@@ -79,7 +79,7 @@ pub(crate) async fn lost_data(deployment: &mut Deployment, runbook: &mut Runbook
     deployment.wait_until_ready(3).await?;
     deployment.run(1, &runbook.expect_command("leasehold cluster status")?).await?;
     deployment.check_fault_tolerance().await?;
-    // The same at another address.
+    // Repeat with the replacement node at a different address.
     deployment.machine(3).kill()?;
     deployment.machine(3).wipe_data_dir()?;
     deployment.change_address(3)?;
@@ -89,7 +89,8 @@ pub(crate) async fn lost_data(deployment: &mut Deployment, runbook: &mut Runbook
     deployment.run(3, START_COMMAND).await.map(drop)
 }
 
-/// A node that has stopped because its tables differ is started anew like this. Whether it stops is tested elsewhere.
+/// Follows the steps for replacing a node that stopped because its state diverged. Divergence detection is tested
+/// elsewhere.
 pub(crate) async fn state_divergence(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     let dump = runbook.expect_command("leasehold debug log")?.replace("DIR", "/var/lib/leasehold");
     deployment.machine(2).stop()?;
@@ -99,7 +100,8 @@ pub(crate) async fn state_divergence(deployment: &mut Deployment, runbook: &mut 
     deployment.run(2, START_COMMAND).await.map(drop)
 }
 
-/// Node 3 is put back while node 1 is off. Then both go on without node 2, which alone knows the last lock.
+/// Rolls back node 3 while node 1 is down. Those two then continue without node 2, which is the only node that has the
+/// last grant.
 pub(crate) async fn rolled_back_node(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.machine(3).stop()?;
     deployment.run(3, "cp -a /var/lib/leasehold /var/lib/older").await?;
@@ -139,7 +141,7 @@ pub(crate) async fn rolled_back_node(deployment: &mut Deployment, runbook: &mut 
     Ok(())
 }
 
-/// The log of node 1 is damaged.
+/// Corrupts the log of node 1 and recovers the node.
 pub(crate) async fn corrupt_data_dir(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.machine(1).stop()?;
     std::fs::write(deployment.machine(1).data_dir().join("log").join("mark"), [7; 128])?;
@@ -158,7 +160,7 @@ pub(crate) async fn corrupt_data_dir(deployment: &mut Deployment, runbook: &mut 
     deployment.wait_until_ready(1).await
 }
 
-/// All nodes were started alone. Node 1 is to stay.
+/// Starts each node as its own cluster, then recovers by keeping the cluster of node 1.
 pub(crate) async fn different_clusters(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     for id in deployment.running_ids() {
         deployment.machine(id).stop()?;
@@ -226,7 +228,7 @@ pub(crate) async fn quorum_loss(deployment: &mut Deployment, runbook: &mut Runbo
     deployment.run(3, START_COMMAND).await.map(drop)
 }
 
-/// Two of three nodes are lost for good, and nobody has made a backup.
+/// Restores the cluster after two of three nodes are permanently lost, with no existing backup.
 pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     let before = deployment.canary_token().context("a lock is held")?;
     deployment.machine(2).kill()?;
@@ -239,7 +241,8 @@ pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut R
             deployment.run(id, command).await?;
         }
     }
-    // In place of an editor for the variable, the flag. The holders of this test are done.
+    // Pass the flag instead of setting the variable in an editor. This test's holders have stopped, so
+    // `--holders-stopped` is safe.
     runbook.expect_command("systemctl edit")?;
     let restore = "leasehold serve --config /etc/leasehold/leasehold.toml --restore leasehold.backup --holders-stopped";
     deployment.serve(1, restore)?;

@@ -1,4 +1,4 @@
-//! Clients at work while an operator restarts nodes.
+//! Background load that runs while an operator restarts nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,15 +11,14 @@ use leasehold_testkit::clock::Moment;
 use tokio::task::JoinSet;
 
 const CLIENTS: usize = 8;
-/// Locks that each client holds and renews.
+/// Number of locks that each client holds and renews.
 const HELD_LOCKS_PER_CLIENT: usize = 16;
-/// Tasks of each client that take locks and give them back.
+/// Number of tasks per client that acquire and release locks.
 const WORKERS_PER_CLIENT: usize = 2;
 const TTL: Duration = Duration::from_secs(10);
-/// Between two cycles: a load that leaves the machine time for its nodes.
+/// Pause between cycles, which leaves enough CPU time for the nodes.
 const CYCLE_PAUSE: Duration = Duration::from_millis(5);
 
-/// What the tasks of a load have seen.
 #[derive(Default)]
 struct CallStats {
     calls: u64,
@@ -33,11 +32,11 @@ pub(crate) struct BackgroundLoad {
 }
 
 impl BackgroundLoad {
-    /// Starts clients that open their connections so.
+    /// Starts clients that connect through `dialer`.
     pub(crate) async fn start(endpoints: &[String], dialer: &Dialer) -> Result<Self> {
         let mut load = Self { held: Vec::new(), workers: JoinSet::new(), stop: Arc::default() };
         for number in 0..CLIENTS {
-            // Clients prefer the first node.
+            // Clients prefer their first endpoint, so rotate the list to spread them across nodes.
             let mut endpoints = endpoints.to_vec();
             let first = number % endpoints.len().max(1);
             endpoints.rotate_left(first);
@@ -55,7 +54,7 @@ impl BackgroundLoad {
         Ok(load)
     }
 
-    /// Ends the load. Fails if a call failed, or if a lock was lost.
+    /// Stops the load. Returns an error if any call failed or any lock was lost.
     #[expect(clippy::print_stderr, reason = "the longest wait belongs to the output of the test")]
     pub(crate) async fn finish(mut self, phase: &str) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
@@ -76,7 +75,7 @@ impl BackgroundLoad {
     }
 }
 
-/// Takes a lock and gives it back, until told to stop.
+/// Repeatedly acquires and releases a lock until stopped.
 async fn run_worker(client: Client, name: String, stop: Arc<AtomicBool>) -> Result<CallStats> {
     let mut stats = CallStats::default();
     while !stop.load(Ordering::Relaxed) {

@@ -1,4 +1,4 @@
-//! A machine of the page: a folder with its files, ports, and the process of its node.
+//! A simulated machine from the runbooks: a root directory, a set of ports, and a node process.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::process::CommandExt;
@@ -11,19 +11,19 @@ use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::free_port;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The ports of each node on the page: for clients, peers, HTTP and Redis.
+/// The ports used in the documentation: client, peer, HTTP and Redis.
 pub(crate) const PAGE_PORTS: [u16; 4] = [7400, 7401, 7402, 7403];
-/// As in the systemd unit.
+/// Matches the stop timeout in the systemd unit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const JOURNAL_TAIL_LINES: usize = 30;
 
 pub(crate) struct Machine {
-    /// Its root folder.
+    /// The directory that stands in for the machine's file system root.
     pub(crate) root: PathBuf,
-    /// What its ports are here, in the order of the page's.
+    /// The actual ports, in the same order as `PAGE_PORTS`.
     pub(crate) ports: [u16; 4],
-    /// How its node was started last.
+    /// The command that last started the node.
     command: Option<Command>,
     node: Option<Child>,
 }
@@ -36,13 +36,12 @@ impl Machine {
         Ok(Self { root, ports: free_ports()?, command: None, node: None })
     }
 
-    /// From its next start on it has another address.
+    /// Changes the machine's address, effective the next time the node starts.
     pub(crate) fn assign_new_ports(&mut self) -> Result<()> {
         self.ports = free_ports()?;
         Ok(())
     }
 
-    /// Where clients reach its node.
     pub(crate) fn client_address(&self) -> String {
         format!("127.0.0.1:{}", self.ports[0])
     }
@@ -59,13 +58,13 @@ impl Machine {
         self.node.is_some()
     }
 
-    /// Starts its node by this command, in this folder.
+    /// Starts the node with the shell command `line`, in `dir`.
     pub(crate) fn serve(&mut self, line: &str, path: &str, dir: &Path) -> Result<()> {
         let mut command = Command::new("sh");
-        // The node takes the place of the shell, and so its process id.
+        // `exec` replaces the shell, so the child's process id is the node's.
         command.args(["-c", &format!("exec {line}")]).current_dir(dir).env("PATH", path).stdin(Stdio::null());
         let sets_ports = line.contains("--listen") || line.contains("--config");
-        // Otherwise it would take the usual ones.
+        // Override the default ports unless the command sets its own.
         for (variable, port) in ["LISTEN", "PEER_LISTEN", "HTTP_LISTEN"].iter().zip(self.ports).filter(|_| !sets_ports)
         {
             command.env(format!("LEASEHOLD_{variable}"), format!("127.0.0.1:{port}"));
@@ -75,7 +74,7 @@ impl Machine {
         self.start()
     }
 
-    /// Starts its node as it was started last.
+    /// Starts the node with its previous command.
     pub(crate) fn start(&mut self) -> Result<()> {
         ensure!(self.node.is_none(), "the node runs already");
         let journal = OpenOptions::new().create(true).append(true).open(self.journal_path())?;
@@ -84,7 +83,7 @@ impl Machine {
         Ok(())
     }
 
-    /// SIGTERM, and waits for an orderly end.
+    /// Sends SIGTERM and waits for a clean exit.
     pub(crate) fn stop(&mut self) -> Result<()> {
         let node = self.node.as_ref().context("the node does not run")?;
         let pid = i32::try_from(node.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
@@ -100,7 +99,7 @@ impl Machine {
         }
     }
 
-    /// kill -9, if it runs.
+    /// Sends SIGKILL if the node is running.
     pub(crate) fn kill(&mut self) -> Result<()> {
         if let Some(mut node) = self.node.take() {
             node.kill()?;
@@ -109,7 +108,7 @@ impl Machine {
         Ok(())
     }
 
-    /// How its node ended, if it did.
+    /// Returns the node's exit status, or `None` if it is still running.
     pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         let status = self.node.as_mut().context("the node does not run")?.try_wait()?;
         if status.is_some() {
@@ -118,7 +117,7 @@ impl Machine {
         Ok(status)
     }
 
-    /// Throws the data of its node away, which does not run.
+    /// Deletes the data directory. The node must not be running.
     pub(crate) fn wipe_data_dir(&self) -> Result<()> {
         ensure!(self.node.is_none(), "the node runs");
         fs::remove_dir_all(self.data_dir()).context("its data")

@@ -1,4 +1,4 @@
-//! What is done to a healthy cluster.
+//! Runbooks for maintenance on a healthy cluster.
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
@@ -6,10 +6,10 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 use super::deployment::Deployment;
 use super::page::Runbook;
 
-/// Exit code of a node that was removed.
+/// Exit code of a node that was removed from the cluster.
 const EXIT_REMOVED: i32 = 65;
 
-/// Under load: no lock is lost, and no call fails.
+/// Performs a rolling upgrade under load. No lock may be lost and no call may fail.
 pub(crate) async fn upgrade(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     let stop = runbook.expect_command("systemctl stop")?;
     let transfer = runbook.expect_command("leasehold cluster transfer-leader")?;
@@ -24,7 +24,7 @@ pub(crate) async fn upgrade(deployment: &mut Deployment, runbook: &mut Runbook) 
         if deployment.wait_until_healthy().await? == id {
             deployment.run(id, &transfer).await?;
         }
-        // Without the wait, which keeps each node queued for 15 s.
+        // Drop `--wait`, which keeps each node queued for 15 s.
         let can_stop = can_stop.replace("--wait 10m", "");
         let is_safe = || async { deployment.run_in_shell(id, &can_stop).await.ok() };
         eventually(CLUSTER_TIMEOUT, "the node can stop", is_safe).await?;
@@ -35,7 +35,7 @@ pub(crate) async fn upgrade(deployment: &mut Deployment, runbook: &mut Runbook) 
     }
     load.finish("an upgrade").await?;
     deployment.run(1, &raise).await?;
-    // Somebody forgets to transfer the leadership.
+    // Stop the leader without transferring leadership first.
     let load = deployment.start_load().await?;
     let leader = deployment.wait_until_healthy().await?;
     deployment.run(leader, &stop).await?;
@@ -56,7 +56,7 @@ pub(crate) async fn change_membership(deployment: &mut Deployment, runbook: &mut
     let status = eventually(CLUSTER_TIMEOUT, "the removed node stops", exit_status).await?;
     ensure!(status.code() == Some(EXIT_REMOVED), "it ended with {status}:\n{}", deployment.machine(4).journal_tail());
     deployment.wait_until_healthy().await?;
-    // One moves, and the others find it. Then all of them do.
+    // First move one node, which the others must discover. Then move all nodes.
     for moving in [&[3][..], &[1, 2, 3]] {
         for id in moving {
             deployment.machine(*id).stop()?;

@@ -1,12 +1,12 @@
-//! The runbooks of docs/run.md, docs/runbook.md and docs/security.md, followed on real clusters: the commands are
-//! those of the pages, in their order.
+//! Follows the runbooks in docs/run.md, docs/runbook.md and docs/security.md on real clusters, running the documented
+//! commands in order.
 //!
-//! After each runbook the cluster must be whole, serve without the nodes that it should be able to lose, and still know
-//! a lock that was held before. A command that is not run fails the test. So does one that has changed where the test
-//! expects another.
+//! After each runbook, the cluster must be healthy, tolerate as many node failures as its size allows, and still have a
+//! lock that was acquired earlier. The test fails if a documented command is not run or differs from the one that the
+//! test expects.
 //!
-//! A new runbook needs nothing here if its commands can be run one after the other on one machine. Otherwise it gets a
-//! function, and a line in [`follow`].
+//! A new runbook needs no code here if its commands can run sequentially on one machine. Otherwise, add a function for
+//! it and a match arm in [`follow`].
 
 mod bootstrap;
 mod deployment;
@@ -25,7 +25,7 @@ use leasehold_tests::acquire_cluster_permit;
 use deployment::Deployment;
 use page::{RUN_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};
 
-/// Runbooks that say what to do, and give no command.
+/// Runbooks that give instructions but contain no commands.
 const RUNBOOKS_WITHOUT_COMMANDS: [&str; 1] = ["Frequent elections or slow writes"];
 
 async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
@@ -48,14 +48,14 @@ async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Resu
     }
 }
 
-/// Follows one runbook, and looks at what it leaves.
+/// Runs one runbook and checks the cluster afterward.
 async fn run_and_check(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     run_runbook(deployment, runbook).await?;
     runbook.ensure_all_run()?;
     Box::pin(deployment.check_fault_tolerance()).await.context("afterwards")
 }
 
-/// Follows these runbooks one after the other, on one cluster.
+/// Runs the runbooks in order on one cluster.
 #[expect(clippy::print_stderr, reason = "which runbooks were followed belongs to the output of the test")]
 async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<Item = Runbook>) -> Result<()> {
     let mut problems = Vec::new();
@@ -66,7 +66,7 @@ async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<It
         eprintln!("{location}");
         if let Err(problem) = run_and_check(&mut deployment, &mut runbook).await {
             problems.push(format!("{location}: {problem:#}"));
-            // The next one begins with a sound cluster.
+            // Start the next runbook on a fresh cluster.
             deployment = Deployment::new()?;
             bootstrap_cluster(&mut deployment).await.context(problems.join("\n"))?;
         }
@@ -75,19 +75,19 @@ async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<It
     Ok(())
 }
 
-/// All parts of a page.
+/// Parses each section of a page as a runbook.
 fn read_runbooks(page: &'static str) -> Result<Vec<Runbook>> {
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page))?;
     Ok(parse_runbooks(page, &text))
 }
 
-/// The runbook that forms a cluster of three nodes.
+/// Returns the runbook that bootstraps a three-node cluster.
 fn bootstrap_runbook() -> Result<Runbook> {
     let found = read_runbooks(RUN_PAGE)?.into_iter().find(|runbook| runbook.heading == "Three nodes");
     found.context("a cluster can be formed")
 }
 
-/// Forms a cluster of three nodes as the page says.
+/// Bootstraps a three-node cluster as documented.
 async fn bootstrap_cluster(deployment: &mut Deployment) -> Result<()> {
     Box::pin(bootstrap::three_nodes(deployment, &mut bootstrap_runbook()?)).await?;
     deployment.wait_until_healthy().await.map(drop)
@@ -100,7 +100,7 @@ async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
     run_all_runbooks(Deployment::new()?, read_runbooks(RUN_PAGE)?.into_iter()).await
 }
 
-/// Takes longer than 5 s: nodes fail in many ways.
+/// Takes longer than 5 s: it runs many failure scenarios.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failure_recovery_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

@@ -1,4 +1,4 @@
-//! The procedures of docs/run.md and docs/runbook.md, and the commands in them.
+//! Parses the runbooks in docs/run.md and docs/runbook.md, and the commands in them.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ pub(crate) const RUN_PAGE: &str = "docs/run.md";
 pub(crate) const RUNBOOK_PAGE: &str = "docs/runbook.md";
 pub(crate) const SECURITY_PAGE: &str = "docs/security.md";
 
-/// What begins a command where it stands in a sentence. Commands in blocks need not be here.
+/// Programs that identify inline code as a command. Commands in fenced blocks need not be listed.
 const INLINE_PROGRAMS: [&str; 22] = [
     "cp",
     "curl",
@@ -33,10 +33,10 @@ const INLINE_PROGRAMS: [&str; 22] = [
     "timedatectl",
     "umount",
 ];
-/// Those that are commands without an argument, too.
+/// Programs that count as a command even without arguments.
 const PROGRAMS_WITHOUT_ARGS: [&str; 2] = ["date", "dmesg"];
 
-/// Commands that no runbook here runs, or all commands of a program, each with the reason.
+/// Commands, or whole programs, that these tests do not run, each with the reason.
 const SKIPPED_COMMANDS: [(&str, &str); 15] = [
     ("leasehold lock", "names a verb"),
     ("leasehold serve", "names a verb"),
@@ -60,17 +60,17 @@ struct PageCommand {
     line: usize,
 }
 
-/// What stands between two headings.
+/// A section of a page, from one heading to the next.
 pub(crate) struct Runbook {
     pub(crate) page: &'static str,
     pub(crate) heading: String,
     pub(crate) line: usize,
-    /// Those that were not run yet.
+    /// The commands that have not been run yet.
     commands: VecDeque<PageCommand>,
 }
 
 impl Runbook {
-    /// Takes the next command, which has to begin like this.
+    /// Removes and returns the next command, which must start with `prefix`.
     pub(crate) fn expect_command(&mut self, prefix: &str) -> Result<String> {
         let Self { page, heading, line, .. } = self;
         let next = self.commands.pop_front();
@@ -80,7 +80,7 @@ impl Runbook {
         Ok(text)
     }
 
-    /// Takes the next command, whichever that is.
+    /// Removes and returns the next command, if any.
     pub(crate) fn next_command(&mut self) -> Option<String> {
         self.commands.pop_front().map(|command| command.text)
     }
@@ -89,7 +89,7 @@ impl Runbook {
         !self.commands.is_empty()
     }
 
-    /// Fails if a command was not run.
+    /// Returns an error if any command has not been run.
     pub(crate) fn ensure_all_run(&self) -> Result<()> {
         let Some(PageCommand { text, line }) = self.commands.front() else { return Ok(()) };
         let Self { page, heading, .. } = self;
@@ -104,13 +104,13 @@ impl Runbook {
     }
 }
 
-/// Whether what stands between backticks is a command.
+/// Returns whether an inline code span is a command.
 fn is_command(code: &str) -> bool {
     let program = code.split([' ', '/']).next().unwrap_or_default();
     PROGRAMS_WITHOUT_ARGS.contains(&code) || INLINE_PROGRAMS.contains(&program) && code.contains(' ')
 }
 
-/// All parts of a page with this text, in order.
+/// Splits `text` into one runbook per heading, in order.
 pub(crate) fn parse_runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
     let mut runbooks: Vec<Runbook> = Vec::new();
     let mut fence = None;

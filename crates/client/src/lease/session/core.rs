@@ -1,4 +1,4 @@
-//! A session of this client: it is renewed and watched, and closed with its last user.
+//! A session of this client. It is renewed and watched while in use, and closed when its last reference is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,10 +21,10 @@ use crate::runtime::with_timeout;
 use crate::types::LeaseClosed;
 use crate::wire::call::ceil_millis;
 
-/// The time in which the tasks of this process hear that the client leaves a session.
+/// How long to wait for in-flight acquires to notice that the client is detaching from a session.
 const DETACH_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a session is opened with.
+/// The parameters for opening a session.
 #[derive(Debug, Clone)]
 pub(crate) struct SessionSpec {
     pub(crate) id: SessionId,
@@ -33,14 +33,14 @@ pub(crate) struct SessionSpec {
     pub(crate) metadata: String,
 }
 
-/// Lives as long as a handle, a guard or an acquire of the session.
+/// The shared state of a session, kept alive by its handles, guards and pending acquires.
 #[derive(Debug)]
 pub(crate) struct SessionCore {
     pub(crate) inner: Arc<Inner>,
     pub(crate) id: SessionId,
     pub(crate) tracker: Arc<GrantTracker>,
     renewer_key: u64,
-    /// Another client opened it. This one keeps it alive, but does not close it with its last user here.
+    /// Whether another client opened the session. If so, this client renews it but does not close it on drop.
     attached: bool,
     closed: AtomicBool,
     stop_watcher: CancellationToken,
@@ -51,13 +51,12 @@ impl SessionCore {
         ParentLease::RenewedLocally(self.lease().clone())
     }
 
-    /// Returns the id for the caller, who may give it to others.
+    /// Returns the id and marks the session as shared, because the caller may pass the id to other clients.
     pub(crate) fn share_id(&self) -> SessionId {
         self.lease().mark_shared();
         self.id
     }
 
-    /// Opens a session.
     pub(crate) async fn open(inner: &Arc<Inner>, spec: &SessionSpec, deadline: Moment) -> Result<Arc<Self>, Error> {
         let request = v1::OpenSessionRequest {
             namespace: inner.options.namespace.clone(),
@@ -66,7 +65,7 @@ impl SessionCore {
             owner: spec.owner.clone(),
             metadata: spec.metadata.clone(),
         };
-        // If the future is dropped before the answer comes, the session is closed again.
+        // Closes the session if the future is dropped before the response arrives.
         let mut close_on_drop = CloseOnDrop { inner, id: spec.id, disarmed: false };
         let opened = inner.open_session(request, deadline).await;
         close_on_drop.disarmed = !matches!(opened, Err(Error::FateUnknown { .. }));
@@ -74,7 +73,7 @@ impl SessionCore {
         Ok(Self::start(inner, spec.id, spec.ttl, deadline, false))
     }
 
-    /// Keeps a session alive that another client opened.
+    /// Starts renewing a session that another client opened.
     pub(crate) async fn attach(inner: &Arc<Inner>, id: SessionId) -> Result<Arc<Self>, Error> {
         let lease = LeaseId::from(id);
         let response = inner.get_session(&lease).await?;
@@ -88,7 +87,7 @@ impl SessionCore {
         match inner.renew(&lease, 0, inner.call_deadline()).await? {
             RenewalOutcome::Alive { deadline, .. } => {
                 let core = Self::start(inner, id, Duration::from_millis(info.ttl_ms), deadline, true);
-                // No guard of this client holds the grants that were ended by force before.
+                // Earlier force-releases cannot affect any guard of this client.
                 core.lease().record_force_release_count(info.forced);
                 Ok(core)
             }
@@ -120,7 +119,7 @@ impl SessionCore {
         &self.tracker.lease
     }
 
-    /// Returns whether it is alive. It reads the clock.
+    /// Returns whether the session is alive. Reads the clock.
     pub(crate) fn is_alive(&self) -> bool {
         self.lease().is_held(&self.inner.clock)
     }
@@ -129,13 +128,12 @@ impl SessionCore {
         if self.is_alive() { None } else { self.lease().loss() }
     }
 
-    /// Waits until the session is lost.
     pub(crate) async fn wait_until_lost(&self) -> Loss {
         self.lease().loss_token().cancelled().await;
         self.lease().loss().unwrap_or(Loss::Closed)
     }
 
-    /// Asks why the session is not open, as a node has said, and tells every guard.
+    /// Handles a `NO_SESSION` error: fetches the reason why the session ended, and notifies every guard.
     pub(crate) async fn handle_not_found(&self) {
         let lease = self.lease();
         if let Ok(RenewalOutcome::Ended(reason)) = self.inner.renew(&lease.id, 0, self.inner.call_deadline()).await {
@@ -145,15 +143,15 @@ impl SessionCore {
         }
     }
 
-    /// Ends the session, with all that is held under it. Its guards are lost first, so none of them counts on a lock
-    /// that is being given back. This goes on in the background if the future is dropped. It also does if no answer
-    /// comes in time and another client may keep the session alive.
+    /// Closes the session and releases all its locks. Its guards are marked as lost first, so that none relies on a
+    /// lock that is being released. The close continues in the background if the future is dropped, or if it times out
+    /// and the session may still be alive.
     pub(crate) async fn close(self: &Arc<Self>, timeout: Duration) -> Result<LeaseClosed, Error> {
         if self.closed.swap(true, Ordering::AcqRel) {
             return Ok(LeaseClosed { closed: false, grants_ended: 0 });
         }
         self.stop_and_mark_closed();
-        // These locks are given back with the session.
+        // Closing the session releases these locks.
         drop(self.tracker.take_live_grants());
         let (result_tx, result_rx) = oneshot::channel();
         let (inner, id, parent_lease) = (self.inner.clone(), self.id, self.as_parent_lease());
@@ -164,14 +162,14 @@ impl SessionCore {
             {
                 close_in_background(&inner, id, Some(parent_lease));
             }
-            // The caller may have gone.
+            // The caller may have dropped the future.
             let _ = result_tx.send(closed);
         });
         result_rx.await.unwrap_or(Err(Error::Closed))
     }
 
-    /// Gives back what this client holds under the session of another one, in the background. Its guards are lost
-    /// first.
+    /// Releases, in the background, the locks that this client holds under another client's session. Their guards are
+    /// marked as lost first.
     pub(crate) fn detach(&self) {
         self.stop_and_mark_closed();
         let (inner, tracker, parent_lease) = (self.inner.clone(), self.tracker.clone(), self.as_parent_lease());
@@ -183,7 +181,7 @@ impl SessionCore {
                 )
                 .await;
             };
-            // Acquires that are under way end now. One of them may have been granted before.
+            // In-flight acquires are now being aborted, but one of them may already have been granted.
             let release_late_grants = async {
                 with_timeout(DETACH_DRAIN_TIMEOUT, tracker.wait_until_idle()).await;
                 release_held().await;
@@ -209,7 +207,7 @@ impl Drop for SessionCore {
     }
 }
 
-/// Closes a session without users. It repeats this while another client may keep the session alive.
+/// Closes an unused session in the background, retrying as long as the session may be alive.
 fn close_in_background(inner: &Arc<Inner>, id: SessionId, parent_lease: Option<ParentLease>) {
     let task_inner = inner.clone();
     inner.spawner.spawn_tracked(async move {
@@ -225,7 +223,7 @@ fn close_in_background(inner: &Arc<Inner>, id: SessionId, parent_lease: Option<P
     });
 }
 
-/// A session that is being opened. If it is dropped too early, it is closed.
+/// Closes a session that is being opened, unless it is disarmed before it is dropped.
 struct CloseOnDrop<'a> {
     inner: &'a Arc<Inner>,
     id: SessionId,

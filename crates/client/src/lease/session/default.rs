@@ -1,4 +1,4 @@
-//! The default session of a client, for all locks that name no other.
+//! The client's default session, used by all locks that do not specify another.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::runtime::with_timeout;
 
 type OpenResult = Option<Result<Arc<SessionCore>, Error>>;
 
-/// The first lock that needs it opens it for all. After a loss, the next one opens it anew.
+/// A session that is opened lazily by the first acquire that needs it. After a loss, the next acquire opens a new one.
 #[derive(Debug, Default)]
 pub(crate) struct DefaultSession(Mutex<DefaultSessionState>);
 
@@ -28,7 +28,7 @@ enum DefaultSessionState {
 }
 
 impl DefaultSession {
-    /// Returns the session, which is alive. Waits for it to be opened, for `bound` at most.
+    /// Returns a live session, waiting up to `timeout` for one to be opened.
     pub(crate) async fn get_or_open(
         &self,
         shared: &Arc<ClientCore>,
@@ -39,7 +39,7 @@ impl DefaultSession {
             match &*state {
                 DefaultSessionState::Open(core) if core.is_alive() => return Ok(core.clone()),
                 DefaultSessionState::ShutDown => return Err(Error::Closed),
-                // If the task that opens it has ended with its runtime, no answer will come.
+                // If the opening task was dropped with its runtime, the channel is closed and no result will arrive.
                 DefaultSessionState::Opening(opening) if opening.has_changed().is_ok() => opening.clone(),
                 DefaultSessionState::Opening(_) | DefaultSessionState::Open(_) | DefaultSessionState::Closed => {
                     let (opened, opening) = watch::channel(None);
@@ -60,13 +60,13 @@ impl DefaultSession {
         }
     }
 
-    /// Takes the session out of use for good. If it is being opened, it is closed as soon as it is open.
+    /// Disables the default session permanently. A session that is being opened is closed as soon as it opens.
     pub(crate) fn shut_down(&self) {
         *self.0.lock() = DefaultSessionState::ShutDown;
     }
 
-    /// Notes the outcome of an opening, and returns what the waiting tasks get. If the client is shutting down, the
-    /// session is dropped, which closes it.
+    /// Records the result of opening the session, and returns the result for the waiting tasks. If the client is
+    /// shutting down, the session is dropped, which closes it.
     fn finish_open(&self, result: Result<Arc<SessionCore>, Error>) -> Result<Arc<SessionCore>, Error> {
         let mut state = self.0.lock();
         if matches!(*state, DefaultSessionState::ShutDown) {
@@ -78,13 +78,13 @@ impl DefaultSession {
     }
 }
 
-/// Opens a session in a task of its own. One caller may stop waiting while others still want the session.
+/// Opens the session in a separate task, because one caller may stop waiting while others still need it.
 fn spawn_open(shared: &Arc<ClientCore>, result_tx: watch::Sender<OpenResult>) {
     let opening = SessionOptions::new(&shared.inner.options).open(shared.inner.clone());
     let (spawner, shared): (_, Weak<ClientCore>) = (shared.inner.spawner.clone(), Arc::downgrade(shared));
     spawner.spawn_tracked(async move {
         let result = opening.await;
-        // The last handle of the client has gone, so it needs no session. The session is dropped, which closes it.
+        // If the last client handle has been dropped, drop the session too, which closes it.
         let Some(shared) = shared.upgrade() else { return };
         if let Ok(core) = &result {
             shared.add_opened_session(core);

@@ -1,4 +1,4 @@
-//! Sessions as the client keeps them: opened, renewed, watched, and closed with their last user.
+//! The client side of sessions: opening, renewing, watching, and closing on last use.
 
 mod core;
 mod default;

@@ -1,4 +1,4 @@
-//! What session to open, and how to open it under an id that is free.
+//! Session options, and opening a session under an unused id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,20 +10,19 @@ use crate::lease::inner::Inner;
 use crate::options::ClientOptions;
 use crate::process::{host_name, process_id};
 
-/// A session that is not open yet.
 #[derive(Debug, Clone)]
 pub(crate) struct SessionOptions {
-    /// `None` asks for a random id.
+    /// The requested session id, or `None` for a random one.
     pub(crate) id: Option<SessionId>,
     pub(crate) ttl: Duration,
     pub(crate) owner: String,
     pub(crate) note: String,
-    /// What others see instead of host, process id and note.
+    /// Overrides the default metadata (host, process id and note).
     pub(crate) metadata: Option<String>,
 }
 
 impl SessionOptions {
-    /// Returns a session as the options of the client describe it.
+    /// Returns the session defaults from the client's options.
     pub(crate) fn new(options: &ClientOptions) -> Self {
         let (ttl, owner, note) = (options.session_ttl, options.owner.clone(), options.session_note.clone());
         Self { id: None, ttl, owner, note, metadata: None }
@@ -37,7 +36,8 @@ impl SessionOptions {
             let id = requested_id.unwrap_or_else(SessionId::random);
             let spec = SessionSpec { id, ttl, owner: owner.clone(), metadata: metadata.clone() };
             match SessionCore::open(&inner, &spec, deadline).await {
-                // A send whose answer was lost had opened it, and it ran out before the next answer came.
+                // An attempt whose response was lost opened the session, which then expired before a retry got through.
+                // Use a new id.
                 Err(error) if error.is_session_not_found() && requested_id.is_none() => {}
                 Ok(core) if requested_id.is_some() => {
                     core.share_id();

@@ -1,4 +1,4 @@
-//! What a session holds, as its guards and its watch see it.
+//! Tracks the grants of a session, and routes loss events from its watch to their guards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,31 +13,31 @@ use crate::lease::held_lease::HeldLease;
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
 
-/// How many losses to remember for tokens that no guard has claimed yet. If a guard claims a token that may have been
-/// dropped from these, the session is read anew.
+/// The maximum number of losses to keep for tokens that no guard has claimed yet. If a guard claims a token that may
+/// have been evicted, the session is read again.
 const EARLY_LOSSES_MAX: usize = 4_096;
 
-/// Shared by a session and the task that watches it.
+/// The grants of a session, shared by the session and its watcher task.
 #[derive(Debug)]
 pub(crate) struct GrantTracker {
     pub(crate) lease: Arc<HeldLease>,
     pub(crate) namespace: String,
     state: Mutex<TrackerState>,
-    /// Notified when no request is under way.
+    /// Notified when no request is in flight.
     idle: Notify,
 }
 
 #[derive(Debug, Default)]
 struct TrackerState {
     live_grants: BTreeMap<Token, Arc<HeldGrants>>,
-    /// Grants that are being converted, which is no loss. The value is true if one is missing, and no conversion of
-    /// this client has explained that yet.
+    /// Grants that are being converted, whose end is therefore not a loss. The value is true if the grant is missing
+    /// and no conversion by this client has accounted for that yet.
     pending_conversions: BTreeMap<Token, bool>,
-    /// The number of acquires and conversions whose answer may still come.
+    /// The number of acquires and conversions that are awaiting a response.
     requests_in_flight: usize,
-    /// Tokens that ended while a request was under way: the news can be faster than the grant.
+    /// Grants that ended while a request was in flight. The loss event can arrive before the grant itself.
     early_losses: BTreeMap<Token, Loss>,
-    /// The greatest token that was dropped from `early_losses`.
+    /// The highest token evicted from `early_losses`.
     highest_evicted: Option<Token>,
 }
 
@@ -46,13 +46,13 @@ impl GrantTracker {
         Self { lease, namespace, state: Mutex::default(), idle: Notify::new() }
     }
 
-    /// Notes that a grant may be on its way, until the returned scope is dropped.
+    /// Registers an in-flight request, until the returned guard is dropped.
     pub(crate) fn begin_request(self: &Arc<Self>) -> InFlightRequest {
         self.state.lock().requests_in_flight += 1;
         InFlightRequest { tracker: self.clone(), converting_token: None }
     }
 
-    /// Does the same for a conversion of the grant with this token.
+    /// Like `begin_request`, but for a conversion of the grant with this token.
     pub(crate) fn begin_conversion(self: &Arc<Self>, token: Token) -> InFlightRequest {
         let mut state = self.state.lock();
         state.requests_in_flight += 1;
@@ -60,7 +60,7 @@ impl GrantTracker {
         InFlightRequest { tracker: self.clone(), converting_token: Some(token) }
     }
 
-    /// Watches these grants from now on.
+    /// Starts tracking these grants, and applies any losses that arrived before them.
     pub(crate) fn track(&self, grants: &Arc<HeldGrants>) {
         let mut state = self.state.lock();
         for token in grants.tokens() {
@@ -78,7 +78,7 @@ impl GrantTracker {
         }
     }
 
-    /// Stops watching these grants. Returns whether one of them was watched until now.
+    /// Stops tracking these grants. Returns whether any of them was tracked.
     pub(crate) fn untrack(&self, grants: &HeldGrants) -> bool {
         let mut state = self.state.lock();
         for token in grants.tokens() {
@@ -87,12 +87,11 @@ impl GrantTracker {
         grants.tokens().filter(|token| state.live_grants.remove(token).is_some()).count() > 0
     }
 
-    /// Returns all grants that are watched.
     pub(crate) fn live_grants(&self) -> Vec<(Token, Arc<HeldGrants>)> {
         self.state.lock().live_grants.iter().map(|(token, grants)| (*token, grants.clone())).collect()
     }
 
-    /// Stops watching all grants and returns them. The caller must give them back.
+    /// Stops tracking all grants and returns them. The caller must release them.
     pub(crate) fn take_live_grants(&self) -> Vec<Vec<GrantInfo>> {
         let mut held: BTreeMap<Token, Vec<GrantInfo>> = BTreeMap::new();
         for (token, grants) in std::mem::take(&mut self.state.lock().live_grants) {
@@ -102,7 +101,7 @@ impl GrantTracker {
         held.into_values().collect()
     }
 
-    /// Waits until no grant can be on its way.
+    /// Waits until no request is in flight.
     pub(crate) async fn wait_until_idle(&self) {
         loop {
             let notified = self.idle.notified();
@@ -113,8 +112,8 @@ impl GrantTracker {
         }
     }
 
-    /// Notes that a grant is missing. If it is being converted, that may be the reason, and the session is read again
-    /// after the conversion.
+    /// Records that a grant is missing from the session. If it is being converted, the conversion may be the cause, so
+    /// the session is read again afterward instead.
     pub(crate) fn record_missing(&self, token: Token, loss: Loss) {
         if let Some(missing) = self.state.lock().pending_conversions.get_mut(&token) {
             *missing = true;
@@ -123,7 +122,6 @@ impl GrantTracker {
         self.record_grant_ended(token, loss);
     }
 
-    /// Takes in one event of the session.
     pub(crate) fn handle_event(&self, event: &WatchEvent) {
         let reason = event.reason();
         let ended = match event.r#type() {
@@ -144,7 +142,6 @@ impl GrantTracker {
         self.record_grant_ended(ended.0, ended.1);
     }
 
-    /// Notes that a grant of the session has ended.
     pub(crate) fn record_grant_ended(&self, token: Token, loss: Loss) {
         let mut state = self.state.lock();
         let converted = matches!(loss, Loss::Ended { reason: Some(LossReason::Converted), .. });
@@ -157,7 +154,7 @@ impl GrantTracker {
             grants.mark_lost(token, loss);
         } else if state.requests_in_flight > 0 {
             state.early_losses.insert(token, loss);
-            // The oldest tokens go first. A request that has waited for long gets a newer one.
+            // Evict the oldest token. Even a request that has waited a long time is granted a newer one.
             if state.early_losses.len() > EARLY_LOSSES_MAX {
                 state.highest_evicted =
                     state.early_losses.pop_first().map(|(token, _)| token).max(state.highest_evicted);
@@ -166,7 +163,7 @@ impl GrantTracker {
     }
 }
 
-/// While this lives, the client remembers losses of tokens that it does not know yet.
+/// A guard for an in-flight request. While it is alive, the tracker keeps losses of tokens that it does not track yet.
 #[derive(Debug)]
 pub(crate) struct InFlightRequest {
     tracker: Arc<GrantTracker>,
@@ -277,7 +274,7 @@ mod tests {
         assert_eq!(one.loss(&clock), Some(forced()));
     }
 
-    /// Another client converted it, or this one did and the answer never came.
+    /// Either another client converted the grant, or this client did and the response was lost.
     #[test]
     fn unclaimed_conversion_triggers_recheck() {
         let (tracker, _) = new_tracker();

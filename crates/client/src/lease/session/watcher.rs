@@ -1,4 +1,4 @@
-//! The task that watches a session. It tells guards when the cluster has ended a single lock, or the session.
+//! The task that watches a session, and notifies guards when the cluster ends an individual grant or the whole session.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -15,12 +15,12 @@ use crate::runtime::sleep;
 use crate::wire::backoff::jitter;
 use crate::wire::feed::{WatchFeed, WatchItem};
 
-/// The pause before a refused watch is tried again, because a node has room for only so many. Meanwhile, reads replace
-/// the watch.
+/// The initial backoff before retrying a rejected watch (nodes limit the number of watches). Reads substitute for the
+/// watch in the meantime.
 const REJECTED_BACKOFF_MIN: Duration = Duration::from_secs(1);
 const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// Watches until the session is lost, or until `stop`.
+/// Watches the session until it is lost or `stop` is cancelled.
 pub(super) async fn watch_session(inner: Arc<Inner>, tracker: Arc<GrantTracker>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
@@ -39,7 +39,7 @@ async fn watch_loop(inner: &Arc<Inner>, tracker: &GrantTracker) {
                 () = tracker.lease.recheck_grants.notified() => reconcile(inner, tracker).await,
                 item = feed.next() => match item {
                     Ok(WatchItem::Event(event)) => tracker.handle_event(&event),
-                    // The watch has not told what happened before this, or in the gap.
+                    // The watch does not cover events before its start or within a gap.
                     Ok(WatchItem::Started { .. } | WatchItem::Gap { .. }) => reconcile(inner, tracker).await,
                     Ok(WatchItem::Progress(_)) => {}
                     Err(error) => break error,
@@ -50,7 +50,7 @@ async fn watch_loop(inner: &Arc<Inner>, tracker: &GrantTracker) {
             return;
         }
         tracing::debug!(session = %tracker.lease.id, %error, "request to watch a session was rejected");
-        // Renewals tell of locks that were ended by force, but not of those that were released by their tokens.
+        // Renewals report force-releases, but not locks that were released by token.
         reconcile(inner, tracker).await;
         let mut backoff_timer = pin!(sleep(jitter(backoff)));
         loop {
@@ -63,9 +63,9 @@ async fn watch_loop(inner: &Arc<Inner>, tracker: &GrantTracker) {
     }
 }
 
-/// Reads what the session holds, and tells the guards of what it no longer holds.
+/// Reads the session's grants from the cluster, and notifies the guards of those that are no longer held.
 async fn reconcile(inner: &Inner, tracker: &GrantTracker) {
-    // These were granted before the read is sent. So a linearizable read shows them, unless they have ended.
+    // These were granted before the read is sent, so a linearizable read includes them unless they have ended.
     let live = tracker.live_grants();
     if live.is_empty() {
         return;
@@ -79,7 +79,7 @@ async fn reconcile(inner: &Inner, tracker: &GrantTracker) {
     for (token, grants) in live {
         let name = grants.grants.iter().find(|grant| grant.token == token).map(|grant| grant.name.as_str());
         let Some(name) = name.filter(|_| !held.contains(&token.0)) else { continue };
-        // The list has a limit, and it does not say why a grant has ended.
+        // Check the token, because the grant list may be truncated and does not include the loss reason.
         if let Some(loss) = inner.check_for_loss(&tracker.namespace, name, token).await {
             tracker.record_missing(token, loss);
         }

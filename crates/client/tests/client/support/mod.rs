@@ -1,4 +1,4 @@
-//! Nodes that do nothing by themselves. The test sees every operation, and says what is answered.
+//! Scripted fake nodes. The test receives each operation and chooses the response.
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 mod status;
@@ -23,27 +23,27 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Long enough for a busy machine. A test that waits so long has failed.
+/// Long enough for a busy machine. A test that reaches this timeout fails.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 type ReplySender = mpsc::Sender<Result<v1::ConnectResponse, Status>>;
 
-/// Some nodes, and all that they are asked, in this order.
+/// A set of fake nodes, and the operations that they receive, in order of arrival.
 pub(crate) struct FakeCluster {
     pub(crate) endpoints: Vec<String>,
     muted: Vec<Arc<AtomicBool>>,
-    /// What each node says of the cluster.
+    /// The status response of each node.
     pub(crate) cluster_status: Vec<Arc<Mutex<v1::StatusResponse>>>,
     calls: mpsc::UnboundedReceiver<ReceivedCall>,
     state: Arc<FakeState>,
 }
 
-/// What the nodes know by themselves, so that a test answers only what it is about.
+/// The state behind the automatic replies, which let a test handle only the operations that it cares about.
 #[derive(Default, Debug)]
 struct FakeState {
-    /// Whether the test also answers about sessions.
+    /// Whether automatic replies to session operations are disabled.
     manual_replies: AtomicBool,
-    /// Grants that the test gave, until it ends them.
+    /// The grants that the test has issued and not yet ended.
     grants: Mutex<Vec<v1::Grant>>,
     watches: Mutex<VecDeque<ActiveWatch>>,
     watch_added: Notify,
@@ -55,7 +55,6 @@ impl FakeState {
     }
 }
 
-/// A watch that is under way on a node.
 #[derive(Debug)]
 pub(crate) struct ActiveWatch {
     pub(crate) request: v1::WatchRequest,
@@ -67,7 +66,7 @@ pub(crate) struct ActiveWatch {
 impl ActiveWatch {
     async fn send(&self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
-        // The client may have gone.
+        // The client may have disconnected.
         let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
@@ -81,7 +80,7 @@ impl ActiveWatch {
         self.send_events(index, [event]).await;
     }
 
-    /// Sends events of one revision, as when one change concerns several locks.
+    /// Sends several events with one revision, as for a change that affects several locks.
     pub(crate) async fn send_events<const N: usize>(&self, index: u64, events: [v1::WatchEvent; N]) {
         let revision = Some(v1::Revision { index, ordinal: 0 });
         let events = events.map(|event| v1::WatchEvent { revision, ..event }).into();
@@ -103,7 +102,7 @@ pub(crate) struct ReceivedCall {
     pub(crate) node: usize,
     pub(crate) operation: Operation,
     pub(crate) timeout_ms: u64,
-    /// The token of the stream, if it has one.
+    /// The stream's access token, if any.
     pub(crate) token: Option<String>,
     id: u64,
     replies: ReplySender,
@@ -111,14 +110,13 @@ pub(crate) struct ReceivedCall {
 }
 
 impl FakeCluster {
-    /// Starts some nodes, and a client that is connected to them.
     pub(crate) async fn start_with_client(nodes: usize) -> (Self, Client) {
         let cluster = Self::start(nodes).await;
         let client = Client::connect(cluster.options()).await.unwrap();
         (cluster, client)
     }
 
-    /// Acquires a lock under the client's session, and grants it.
+    /// Acquires a lock under the client's default session, replying with a grant for `token`.
     pub(crate) async fn acquire_guard(&mut self, client: &Client, name: &str, token: u64) -> Guard {
         let acquiring = tokio::spawn(client.lock(name).acquire());
         let (_, call) = self.next_acquire().await;
@@ -126,7 +124,7 @@ impl FakeCluster {
         acquiring.await.unwrap().unwrap()
     }
 
-    /// Acquires a lock under a session that another client keeps alive.
+    /// Acquires a lock under a session that another client opened.
     pub(crate) async fn acquire_guard_in_attached_session(&mut self, client: &Client) -> Guard {
         let (client_clone, id) = (client.clone(), SessionId::random());
         let attaching = tokio::spawn(async move { client_clone.attach_session(id).await });
@@ -170,17 +168,17 @@ impl FakeCluster {
         ClientOptions { owner: "test".to_owned(), ..ClientOptions::new(self.endpoints.clone()) }
     }
 
-    /// From now on, this node gives no sign of life. What it is asked is neither seen nor answered.
+    /// Makes this node unresponsive. It silently discards all further operations.
     pub(crate) fn mute(&self, node: usize) {
         self.muted[node].store(true, Ordering::Relaxed);
     }
 
-    /// From now on, the test also answers about sessions: their opening, reading, watching and closing.
+    /// Makes the test responsible for replying to session operations too: open, get, watch and close.
     pub(crate) fn disable_auto_replies(&self) {
         self.state.manual_replies.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the next watch that a node has begun by itself.
+    /// Returns the next watch that a node accepted automatically.
     pub(crate) async fn next_watch(&self) -> ActiveWatch {
         let found = async {
             loop {
@@ -194,17 +192,17 @@ impl FakeCluster {
         timeout(TEST_TIMEOUT, found).await.expect("a watch in time")
     }
 
-    /// Ends a grant. The nodes say so when they are asked.
+    /// Ends a grant without sending an event. Subsequent reads no longer include it.
     pub(crate) fn end_grant(&self, token: u64) {
         self.state.grants.lock().unwrap().retain(|grant| grant.token != token);
     }
 
-    /// Returns the next operation that a node was asked. Pings are answered without the test.
+    /// Returns the next operation that a node received. Pings get an automatic reply and are skipped.
     pub(crate) async fn next_call(&mut self) -> ReceivedCall {
         timeout(TEST_TIMEOUT, self.calls.recv()).await.expect("an operation in time").expect("the nodes live")
     }
 
-    /// Returns the next operation that is not a renewal. Renewals before it are granted.
+    /// Returns the next operation that is not a renewal. Preceding renewals get a successful reply.
     pub(crate) async fn next_non_renewal(&mut self) -> ReceivedCall {
         loop {
             let call = self.next_call().await;
@@ -215,8 +213,8 @@ impl FakeCluster {
         }
     }
 
-    /// Returns the next operation that `wanted` finds. Renewals before it are granted, and anything else fails the
-    /// test.
+    /// Returns the next operation that is not a renewal, and panics if `matcher` rejects it. Preceding renewals get a
+    /// successful reply.
     pub(crate) async fn next_matching<T>(&mut self, matcher: impl Fn(&Operation) -> Option<T>) -> (T, ReceivedCall) {
         let call = self.next_non_renewal().await;
         match matcher(&call.operation) {
@@ -269,7 +267,7 @@ impl FakeCluster {
 impl ReceivedCall {
     pub(crate) async fn reply(self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
-        // The client may have gone.
+        // The client may have disconnected.
         let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
@@ -281,7 +279,7 @@ impl ReceivedCall {
         let _ = self.replies.send(Err(Status::unavailable("broken by the test"))).await;
     }
 
-    /// Grants the locks that were asked for, with this token and those after it.
+    /// Grants the requested locks, with consecutive tokens starting at `token`.
     pub(crate) async fn reply_granted(self, token: u64, ttl_ms: u64, confirm: bool) {
         let Operation::Acquire(request) = &self.operation else { panic!("not an acquire") };
         let grant = |(lock, token): (&v1::LockRequest, u64)| v1::Grant {
@@ -308,7 +306,7 @@ impl ReceivedCall {
         self.reply(Answer::Acquire(v1::AcquireResponse { result: Some(result) })).await;
     }
 
-    /// Answers that all leases of a renewal live on.
+    /// Replies that all leases in the renewal are alive.
     pub(crate) async fn reply_renewed(self, ttl_ms: u64) {
         let Operation::Renew(request) = &self.operation else { panic!("not a renewal") };
         let alive = |renew: &v1::RenewLease| v1::RenewedLease {
@@ -321,7 +319,7 @@ impl ReceivedCall {
         self.reply(Answer::Renew(v1::RenewResponse { leases })).await;
     }
 
-    /// Answers that all leases of a renewal have ended.
+    /// Replies that all leases in the renewal have ended.
     pub(crate) async fn reply_lease_ended(self, reason: v1::LossReason) {
         let Operation::Renew(request) = &self.operation else { panic!("not a renewal") };
         let ended = |renew: &v1::RenewLease| v1::RenewedLease {
@@ -350,14 +348,14 @@ impl ReceivedCall {
         self.reply(Answer::Cancel(v1::CancelAcquireResponse::default())).await;
     }
 
-    /// Answers a cancel that came too late for a conversion.
+    /// Replies to a cancellation that the conversion had already been granted.
     pub(crate) async fn reply_already_converted(self, token: u64, mode: v1::Mode) {
         let kept = v1::CancelAcquireResponse { kept_token: token, kept_mode: mode.into(), ..Default::default() };
         self.reply(Answer::Cancel(kept)).await;
     }
 
-    /// Answers what a node knows by itself about sessions and their locks. Returns the operation if the test must
-    /// answer it.
+    /// Replies automatically to pings and to routine operations on sessions and their locks. Returns the call if the
+    /// test must reply to it.
     async fn try_auto_reply(self) -> Option<Self> {
         let grants = self.state.grants.lock().unwrap().clone();
         let answer = match &self.operation {
@@ -405,7 +403,7 @@ struct FakeNode {
     state: Arc<FakeState>,
 }
 
-/// The client uses only `Connect`.
+/// Implements `LockService` with stubs for everything except `Connect`, the only RPC that these tests need.
 macro_rules! impl_lock_service {
     ($($call:ident($request:ty) -> $response:ty),* $(,)?) => {
         #[tonic::async_trait]
@@ -483,12 +481,12 @@ impl FakeNode {
     }
 }
 
-/// Time that stands still until the test moves it.
+/// A time source that advances only when the test moves it.
 #[derive(Default)]
 pub(crate) struct ManualTime(AtomicU64);
 
 impl ManualTime {
-    /// Returns a clock for a client, and the hand that moves it.
+    /// Returns a clock for a client, and the handle that advances it.
     pub(crate) fn with_clock() -> (Clock, Arc<Self>) {
         let time = Arc::new(Self::default());
         (Clock::new(Arc::new(ManualTimeSource(time.clone()))), time)

@@ -1,4 +1,4 @@
-//! What a node that does nothing by itself says of its cluster.
+//! The cluster service of a fake node.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,7 +26,8 @@ impl ClusterService for FakeClusterService {
     }
 
     async fn remove_node(&self, _: Request<v1::RemoveNodeRequest>) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        // A node that knows a leader removes the node, and its response is lost. The others no longer find that node.
+        // A node with a leader simulates a removal whose response is lost. The other nodes then report that the node
+        // does not exist.
         let has_leader = self.0.lock().unwrap().leader.is_some();
         Err(if has_leader {
             Status::deadline_exceeded("timed out")

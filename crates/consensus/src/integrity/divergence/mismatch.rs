@@ -1,4 +1,4 @@
-//! A difference between nodes that is not settled yet.
+//! Tracks a state hash mismatch until it is resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -7,31 +7,30 @@ use super::verdict::{Verdict, evaluate};
 use crate::storage::remedy::REPLACE_DATA_DIR;
 use crate::types::node_number;
 
-/// How many rounds a difference may wait for the voters that would decide it.
+/// How many rounds to wait for the voters whose hashes would resolve a mismatch.
 const UNDECIDED_ROUNDS_MAX: u32 = 2;
 
 /// State hashes by log index.
 pub(crate) type Hashes = BTreeMap<u64, u128>;
 
-/// Nodes differ after one log entry. Sometimes only a later entry can show which node is right, because a node that has
-/// started since then does not know its hash after the first one.
+/// An unresolved mismatch at one log index. Sometimes only a later index can resolve it, because a node that has
+/// restarted since then no longer has its hash for the first one.
 #[derive(Debug)]
 pub(crate) struct Mismatch {
-    /// The first entry after which they differ.
+    /// The first log index at which the hashes differ.
     index: u64,
-    /// The hashes after it by node, the judging one included.
+    /// The hashes at `index` by node, including this node's.
     first_hashes: BTreeMap<u64, u128>,
     rounds: u32,
 }
 
-/// What a node does about a suspicion.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum MismatchAction {
-    /// It waits for nodes that have not answered.
+    /// Wait for the nodes that have not responded.
     Wait,
-    /// It goes on, because it has the right hash.
+    /// Keep serving, because this node has the correct hash.
     Continue,
-    /// It must not serve with its tables any more.
+    /// Stop, because this node's state cannot be trusted.
     Stop(String),
 }
 
@@ -44,8 +43,8 @@ impl Mismatch {
         self.index
     }
 
-    /// Decides by what each node, this one included, said about the entries from [`Self::index`] on. What a node once
-    /// said about that entry still counts if the node has stopped since.
+    /// Decides on an action from the hashes that each node, including this one, reported from [`Self::index`] onward. A
+    /// hash reported for that index in an earlier round still counts, even if its node has since stopped.
     pub(crate) fn decide(
         &mut self,
         own: u64,
@@ -73,7 +72,7 @@ impl Mismatch {
     }
 }
 
-/// The hashes after one entry, by node.
+/// Returns each node's hash at `index`.
 fn hashes_at(index: u64, reported: &BTreeMap<u64, Hashes>) -> BTreeMap<u64, u128> {
     reported.iter().filter_map(|(node, hashes)| Some((*node, *hashes.get(&index)?))).collect()
 }
@@ -83,7 +82,7 @@ fn stop_message(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, verdict: &Ve
     for (position, (node, hash)) in hashes.iter().enumerate() {
         let comma = if position == 0 { "" } else { "," };
         let suffix = if *node == own { " (this node)" } else { "" };
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{comma} {hash:032x} on node {}{suffix}", node_number(*node));
     }
     text.push_str(match verdict {
@@ -110,7 +109,7 @@ mod tests {
         [1, 2, 3].into()
     }
 
-    /// What nodes say of one entry.
+    /// Builds the nodes' reports for a single log index.
     fn reported(index: u64, pairs: &[(u64, u128)]) -> BTreeMap<u64, Hashes> {
         pairs.iter().map(|(node, hash)| (*node, hashes(&[(index, *hash)]))).collect()
     }
@@ -138,7 +137,7 @@ mod tests {
 
         let mut unresolved = Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
         assert_eq!(unresolved.decide(1, &voters(), &reported(64, &[])), MismatchAction::Wait);
-        // The other one may have stopped meanwhile: that settles nothing.
+        // The other node may have stopped in the meantime, which does not resolve the mismatch.
         let MismatchAction::Stop(message) = unresolved.decide(1, &voters(), &reported(64, &[])) else {
             panic!("{unresolved:?}")
         };

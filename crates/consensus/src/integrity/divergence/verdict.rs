@@ -1,19 +1,19 @@
-//! Which node has to stop when nodes differ. These are pure functions of what the nodes said.
+//! Decides which nodes must stop when state hashes differ. These are pure functions of the reported hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The result of comparing this node's positions with those of a peer.
+/// The result of comparing this node's state hashes with a peer's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct HashComparison {
-    /// How many positions both know.
+    /// The number of log indexes that were compared.
     pub(crate) comparison_count: u64,
-    /// The highest of them before any difference.
+    /// The highest compared index before the first mismatch.
     pub(crate) agreed_index: Option<u64>,
-    /// The lowest position at which they differ. Nothing after it is compared.
+    /// The lowest index at which the hashes differ. Later indexes are not compared.
     pub(crate) mismatch_index: Option<u64>,
 }
 
-/// Compares the positions that both know, in log order.
+/// Compares the hashes at the indexes that both nodes have, in log order.
 pub(crate) fn compare(own: &BTreeMap<u64, u128>, peer: &BTreeMap<u64, u128>) -> HashComparison {
     let mut comparison = HashComparison::default();
     for (index, hash) in peer {
@@ -28,26 +28,26 @@ pub(crate) fn compare(own: &BTreeMap<u64, u128>, peer: &BTreeMap<u64, u128>) -> 
     comparison
 }
 
-/// What the hashes of several nodes after one entry mean for one of them.
+/// One node's conclusion from the hashes that the nodes reported for one log index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// All known hashes are equal.
+    /// All reported hashes are equal.
     Agreed,
-    /// A majority of the voters has this node's hash. These nodes have another one, and have to stop.
+    /// A majority of the voters has this node's hash. The listed nodes have a different hash and must stop.
     OthersDiffer(BTreeSet<u64>),
-    /// A majority of the voters has another hash than this node, which has to stop.
+    /// A majority of the voters has a different hash, so this node must stop.
     OwnDiffers {
-        /// The voters that have the other hash.
+        /// The voters that have the majority hash.
         majority: BTreeSet<u64>,
     },
-    /// No hash can reach a majority of the voters. It is unknown which node is right, so all have to stop.
+    /// No hash can reach a majority of the voters. There is no way to tell which node is correct, so all must stop.
     NoMajority,
-    /// Nodes differ, and the voters that have not answered yet would decide.
+    /// The hashes differ, and the verdict depends on voters that have not responded yet.
     Undecided,
 }
 
-/// Judges the hashes after one entry. `hashes` includes this node's own. The hash of a learner counts only for that
-/// learner.
+/// Evaluates the hashes at one log index. `hashes` includes this node's hash. A learner's hash affects only the verdict
+/// on that learner.
 pub(crate) fn evaluate(own: u64, voters: &BTreeSet<u64>, hashes: &BTreeMap<u64, u128>) -> Verdict {
     let Some(own_hash) = hashes.get(&own) else { return Verdict::Undecided };
     if hashes.values().all(|hash| hash == own_hash) {
@@ -62,7 +62,7 @@ pub(crate) fn evaluate(own: u64, voters: &BTreeSet<u64>, hashes: &BTreeMap<u64, 
     let best = votes.iter().max_by_key(|(_, count)| **count).map(|(hash, count)| (*hash, *count));
     let nodes_with = |wanted: u128| hashes.iter().filter(move |(_, hash)| **hash == wanted).map(|(node, _)| *node);
     match best {
-        // If a voter differs only from learners, the learners have to stop.
+        // If a voter differs only from learners, the learners must stop.
         Some((hash, count)) if (count >= majority || undisputed) && hash == *own_hash => {
             let correct: BTreeSet<u64> = nodes_with(hash).collect();
             Verdict::OthersDiffer(hashes.keys().filter(|node| !correct.contains(node)).copied().collect())

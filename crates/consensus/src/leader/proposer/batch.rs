@@ -1,5 +1,5 @@
-//! Chooses which waiting commands go into the next entry. Every node has to apply an entry as a whole, and all other
-//! commands wait for that.
+//! Selects the pending commands for the next entry. Every node applies an entry as a unit, and all other commands wait
+//! until it is done.
 //!
 //! Rejected optimizations, with their throughput relative to this code on two cores:
 //!
@@ -10,30 +10,32 @@ use leasehold_state_machine::{LOG_TIME_STEP_MS_MAX, LogTime, codec};
 
 use crate::leader::queue::{PENDING_MAX, Proposal, ProposalResult, Reply};
 
-/// The most commands in one entry.
 pub(crate) const COMMANDS_PER_ENTRY_MAX: usize = 4_096;
-/// The most bytes of commands in one entry; a single command may be larger. An acquire may name 64 locks, and an entry
-/// full of such commands takes some 40 ms to apply (`largest/acquire` of the instruction counts).
+/// The maximum total size of the commands in one entry, except that a single command may exceed it. An acquire can name
+/// 64 locks, and an entry full of such commands takes about 40 ms to apply (see `largest/acquire` in the instruction
+/// count benchmarks).
 const ENTRY_BYTES_MAX: usize = 128 << 10;
-/// The most grants and waits that an entry ends by closing leases, unless a single lease has more. Each of them takes
-/// some microseconds.
+/// The maximum number of grants and waits that one entry may end by closing leases, unless a single lease has more.
+/// Each takes a few microseconds.
 const CLOSE_COST_PER_ENTRY_MAX: usize = 1_000;
-/// To end this many takes no time that a caller would notice.
+/// Ending up to this many grants and waits causes no noticeable delay.
 const CHEAP_CLOSE_COST_MAX: usize = 16;
-/// A postponed command is rejected this long before its call times out, so that the rejection arrives in time.
+/// A postponed command is rejected this long before its request times out, so that the rejection arrives in time.
 const OVERDUE_MARGIN_MS: u64 = 500;
-/// This many postponed commands at the head of the queue get their turn within that margin, and are not rejected.
+/// This many postponed commands at the head of the queue get their turn within `OVERDUE_MARGIN_MS`, and are not
+/// rejected.
 const OVERDUE_EXEMPT_COUNT: usize = 4;
 
 /// Commands that are not in an entry yet.
 #[derive(Default)]
 pub(crate) struct PendingProposals {
     pub(crate) ready: Vec<Proposal>,
-    /// Commands that would have made an entry end too much at once. However many these are, they hold up no others.
+    /// Commands that would have exceeded an entry's close cost budget. They never block other commands, however many
+    /// there are.
     postponed: Vec<Proposal>,
 }
 
-/// What goes into one entry.
+/// The contents of one entry.
 #[derive(Default)]
 pub(crate) struct ProposalBatch {
     pub(crate) commands: Vec<Bytes>,
@@ -47,7 +49,6 @@ impl PendingProposals {
         self.ready.is_empty() && self.postponed.is_empty()
     }
 
-    /// How many more commands may come in.
     pub(super) fn remaining_capacity(&self) -> usize {
         COMMANDS_PER_ENTRY_MAX.saturating_sub(self.ready.len())
     }
@@ -56,10 +57,10 @@ impl PendingProposals {
         self.postponed.drain(..).chain(self.ready.drain(..))
     }
 
-    /// Rejects postponed commands whose turn would come after their deadline. Their clients then know that nothing was
-    /// done, and can retry. After a timeout, the outcome would be unknown to them.
+    /// Rejects postponed commands that would not be proposed before their deadline. A rejection guarantees that the
+    /// command had no effect, so the client can retry. A timeout would leave the outcome unknown.
     pub(super) fn reject_overdue(&mut self, now: LogTime) {
-        // `not_after` is one step of log time after the deadline of the call.
+        // `not_after` is one step of log time after the request's deadline.
         let soon = now.plus_ms(LOG_TIME_STEP_MS_MAX + OVERDUE_MARGIN_MS);
         let is_overdue = |proposal: &mut Proposal| {
             codec::decode_command(&proposal.command).is_ok_and(|command| command.not_after.is_some_and(|at| at < soon))
@@ -70,7 +71,8 @@ impl PendingProposals {
         }
     }
 
-    /// Takes out what fits into one entry. `ends` says how many grants and waits a command ends by closing a lease.
+    /// Removes and returns the commands that fit into one entry. `close_cost` returns the number of grants and waits
+    /// that a command ends by closing a lease.
     pub(crate) fn take_batch(&mut self, allow_expensive: bool, close_cost: impl Fn(&Bytes) -> usize) -> ProposalBatch {
         self.ready.retain(|proposal| !proposal.reply.is_closed());
         self.postponed.retain(|proposal| !proposal.reply.is_closed());
@@ -78,7 +80,7 @@ impl PendingProposals {
         let mut total_cost = 0;
         let mut fits = |proposal: &Proposal| {
             let cost = close_cost(&proposal.command);
-            // A single lease may have more than an entry should end.
+            // A single lease may exceed the budget by itself.
             let fits = cost == 0 || total_cost + cost <= budget || (allow_expensive && total_cost == 0);
             if fits {
                 total_cost += cost;
@@ -115,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    /// Commands by these names, and the receivers of their fates.
+    /// Returns pending commands with these names, and the receivers for their results.
     fn pending<T: Into<Bytes>>(
         names: impl IntoIterator<Item = T>,
     ) -> (PendingProposals, Vec<oneshot::Receiver<ProposalResult>>) {

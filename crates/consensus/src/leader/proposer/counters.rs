@@ -1,8 +1,7 @@
-//! The first command of each leader: it raises the counters of tokens and leases to the present time (RULES.md,
-//! M99).
+//! Each leader's first command raises the token and lease counters to match the current time (RULES.md, M99).
 //!
-//! Operators put back older copies of data folders. A majority of such nodes knows nothing of the tokens that were given
-//! out since. It would give them out again, and a resource could not tell two holders apart.
+//! Operators sometimes roll data directories back to older copies. A majority of rolled-back nodes has no record of the
+//! tokens that were issued since. It would issue them again, and a resource could not tell two holders apart.
 
 use std::time::Duration;
 
@@ -15,27 +14,29 @@ use crate::apply::published::PublishedState;
 use crate::leader::bootstrap_command::{counter_to_time, time_to_counter};
 use crate::transport::peer_clocks::PeerClocks;
 
-/// If the clock is set by more than this, the machine may have been put back with its memory, and this leader with it.
+/// A larger jump of the wall clock may mean that the machine was reverted to a snapshot that includes its memory, and
+/// therefore this leader's state.
 const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// What a leader has done about the counters.
+/// Tracks whether the current leader has raised the counters.
 #[derive(Debug, Default)]
 pub(super) struct CounterRaiser {
-    /// Under this leader id.
+    /// The leadership for which `target` was computed.
     leader: Option<LeaderStamp>,
-    /// How far the wall clock was ahead of the monotonic one.
+    /// How far the wall clock was ahead of the monotonic clock when `target` was computed.
     clock_offset: Duration,
-    /// They are not known to be as high as this yet.
+    /// The value that the counters must reach. `None` once they have reached it.
     target: Option<u64>,
 }
 
 impl CounterRaiser {
-    /// Decides how high the counters must be. Call it before each entry. It waits only after a clock has stepped.
+    /// Computes the target for the counters. Must be called before each entry. Waits only after a clock jump.
     pub(super) async fn update_target(&mut self, published: &PublishedState, clocks: &PeerClocks, leader: LeaderStamp) {
         let clock_offset = wall_clock_offset(published);
         let is_current =
             self.leader == Some(leader) && clock_offset.abs_diff(self.clock_offset) <= CLOCK_JUMP_THRESHOLD;
-        // A restored cluster may have a single clock until it opens, and `membership::opening` raises the counters.
+        // A restored cluster may have only one clock during its grace period. `cluster::grace_period` raises its
+        // counters instead.
         if is_current
             || published.current_level() < LEVEL_RAISE_COUNTERS
             || published.state.read().grace_period_left_ms().is_some()
@@ -46,8 +47,9 @@ impl CounterRaiser {
         *self = Self { leader: Some(leader), clock_offset, target: counter_for_now(published, clocks) };
     }
 
-    /// What the next entry has to begin with. openraft may refuse an entry and go on. So each one has it, until one of
-    /// them was applied. A leader that founds the cluster has done it by that.
+    /// Returns the command that the next entry must start with, if any. openraft may reject one entry and accept later
+    /// ones, so every entry includes the command until it has been applied. A leader that bootstraps the cluster does
+    /// not need it, because the bootstrap command sets the counters.
     pub(super) fn next_command(
         &mut self,
         published: &PublishedState,
@@ -71,7 +73,7 @@ fn wall_clock_offset(published: &PublishedState) -> Duration {
     published.clock.unix().saturating_sub(published.clock.monotonic())
 }
 
-/// The number that belongs to the present time.
+/// Returns the counter value for the current time, or `None` if the clock is implausible.
 fn counter_for_now(published: &PublishedState, clocks: &PeerClocks) -> Option<u64> {
     let counter_time = counter_to_time(published.state.read().highest_counter());
     let now = clocks.estimate_now(counter_time);

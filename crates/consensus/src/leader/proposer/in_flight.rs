@@ -1,4 +1,4 @@
-//! Entries that were proposed and have not ended yet.
+//! Tracks entries that have been proposed and have not completed yet.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,24 +13,23 @@ use crate::leader::leadership::Leadership;
 use crate::leader::queue::{ProposalResult, Reply};
 use crate::types::TypeConfig;
 
-/// Counts the entries in flight of one leadership.
+/// Counts the in-flight entries of one leadership.
 #[derive(Default)]
 pub(super) struct InFlightCounts {
     pub(super) entries: AtomicUsize,
-    /// The commands in these entries.
+    /// The total number of commands in those entries.
     pub(super) commands: AtomicUsize,
-    /// Those entries that end grants or waits together with their leases.
+    /// The number of those entries that end many grants or waits by closing leases.
     pub(super) expensive_entries: AtomicUsize,
     pub(super) entry_finished: Notify,
 }
 
-/// One entry in flight. It counts until this is dropped, whatever happens to the entry.
+/// One in-flight entry. It is counted until this value is dropped, regardless of what happens to the entry.
 pub(super) struct EntryInFlight {
     pub(super) in_flight: Arc<InFlightCounts>,
     pub(super) commands: usize,
     pub(super) is_expensive: bool,
     pub(super) replies: Mutex<Vec<Reply>>,
-    /// When it was proposed.
     pub(super) proposed_at: Instant,
     pub(super) leadership: Arc<Leadership>,
 }

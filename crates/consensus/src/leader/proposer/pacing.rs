@@ -1,11 +1,11 @@
-//! Delays an entry briefly when it is likely to get more commands. Over three nodes, an entry costs as much CPU time as
-//! dozens of commands.
+//! Delays an entry briefly when more commands are likely to arrive. Across three nodes, an entry costs as much CPU time
+//! as dozens of commands.
 //!
-//! An idle leader delays no command, unless that would only queue behind other waiters.
+//! An idle leader delays only commands that would just queue behind other waiters.
 //!
 //! Rejected optimizations, with their throughput relative to this code on two cores:
 //!
-//! - Delaying whenever one entry is in flight: 0.8 with 16 callers.
+//! - Delaying whenever one entry is in flight: 0.8 with 16 clients.
 //! - Delaying only while two entries are in flight: 0.8 with 64 connections.
 
 use std::sync::atomic::Ordering;
@@ -16,9 +16,9 @@ use leasehold_state_machine::{StateMachine, codec};
 use super::in_flight::InFlightCounts;
 use crate::leader::queue::Proposal;
 
-/// No command waits longer for others.
+/// The longest time that a command is delayed for batching.
 const DELAY_MAX: Duration = Duration::from_millis(3);
-/// From this round trip between nodes on, a commit outlasts any delay, so a delay would only add latency.
+/// At or above this round trip between nodes, a commit takes longer than any delay, so delaying would only add latency.
 pub(super) const ROUND_TRIP_THRESHOLD: Duration = Duration::from_millis(10);
 /// An entry with this many commands is not delayed.
 const FULL_BATCH_COMMANDS: usize = 128;
@@ -31,12 +31,12 @@ const BUSY_COMMANDS: usize = 16;
 pub(super) struct Pacing {
     /// When the first command was delayed.
     delayed_since: Option<Duration>,
-    /// How many commands at the front are known to only queue.
+    /// The number of commands at the front of `ready` that were already found to be deferrable.
     deferrable_count: usize,
 }
 
 impl Pacing {
-    /// How much longer the `ready` commands should wait for others. None: propose them now.
+    /// Returns how much longer to delay the `ready` commands, or `None` to propose them now.
     pub(super) fn delay(
         &mut self,
         ready: &[Proposal],
@@ -56,7 +56,8 @@ impl Pacing {
         remaining
     }
 
-    /// Such commands share the entry of the next release, so a handover costs one entry.
+    /// Returns whether all commands would only queue behind other waiters. Such commands can share an entry with the
+    /// next release, so that passing a lock to the next waiter costs one entry.
     fn are_all_deferrable(&mut self, ready: &[Proposal], state: &StateMachine) -> bool {
         let is_deferrable = |proposal: &&Proposal| {
             codec::decode_command(&proposal.command)

@@ -1,8 +1,9 @@
-//! A follower passes a leader's commit on to openraft only as far as it has that leader's entries.
+//! Limits the commit index that a follower passes to openraft to the entries that it has from that leader.
 //!
-//! openraft keeps the highest commit that it was told of, even from a message that it rejects, and trusts every later
-//! leader to have that entry. After a data directory was reverted, a later leader may lack it (RULES.md, M77). openraft
-//! would then count entries as applied that this node never had, and skip the real ones at their indexes.
+//! openraft keeps the highest commit index that it has received, even from a message that it rejects, and assumes that
+//! every later leader has that entry. After a data directory is rolled back, a later leader may lack it (RULES.md,
+//! M77). openraft would then count entries that this node never had as applied, and skip the real entries at those
+//! indexes.
 //!
 //! Tested below. Remove this file when openraft takes the commit index only from appends that match its log.
 
@@ -13,14 +14,15 @@ use crate::types::{LeaderId, LogId, TypeConfig};
 /// The state of one stream of appends or heartbeats.
 #[derive(Default)]
 pub(crate) struct CommitBound {
-    /// The last entry of the previous message, if that message fitted this node's log. openraft may not have stored it
+    /// The last entry of the previous message, if that message matched this node's log. openraft may not have stored it
     /// yet.
     last_matched: Option<LogId>,
 }
 
 impl CommitBound {
-    /// Lowers the commit of a message to its last entry. Removes it if the message may not fit this node's log, or is
-    /// from a former leader; a later message or heartbeat brings it again. `voted` and `last` are those of that log.
+    /// Clamps a message's commit index to its last entry. Clears the commit index if the message may not match this
+    /// node's log or is from a former leader; a later append or heartbeat will carry it again. `voted` and `last` are
+    /// this node's vote and last log id.
     pub(crate) fn clamp_commit(
         &mut self,
         message: &mut AppendEntriesRequest<TypeConfig>,
@@ -46,8 +48,8 @@ mod tests {
         LogId { leader_id: LeaderId { term: Term(term), node_id: 1 }, index }
     }
 
-    /// The commit that openraft gets from the leader of term 5, which has committed entry 14. This node has voted in
-    /// `term`, and its log ends at entry 4 of term 2.
+    /// Returns the commit index that openraft receives from the leader of term 5, which has committed entry 14. This
+    /// node has voted in `term`, and its log ends at entry 4 of term 2.
     fn clamped_commit(
         bound: &mut CommitBound,
         term: u64,

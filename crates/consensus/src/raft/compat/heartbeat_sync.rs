@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::raft::Raft;
 use crate::types::{TypeConfig, Vote};
 
-/// Answers heartbeats, as a follower.
+/// Responds to a stream of heartbeats on a follower.
 pub(crate) fn handle_heartbeats<S>(
     raft: Raft,
     heartbeats: S,
@@ -25,11 +25,11 @@ where
     heartbeats.then(move |heartbeat| handle_heartbeat(raft.clone(), heartbeat))
 }
 
-/// openraft handles its messages in order. So once it has said which vote this node follows, it has handled the
-/// heartbeat too, and has answered it already if it refuses it.
+/// Responds to one heartbeat. openraft handles messages in order, so by the time it reports this node's vote, it has
+/// also handled the heartbeat and already returned any rejection.
 ///
-/// The vote may not be on disk yet. That is safe: what a leader concludes from an answer is that this node had not voted
-/// for a later leader, and no vote for a candidate counts before it is on disk.
+/// The vote may not be on disk yet. That is safe: the leader concludes from the response only that this node had not
+/// voted for a later leader, and a vote for a candidate does not count until it is on disk.
 async fn handle_heartbeat(
     raft: Raft,
     heartbeat: AppendEntriesRequest<TypeConfig>,
@@ -49,10 +49,10 @@ async fn handle_heartbeat(
     }
 }
 
-/// Whether this node follows the leader with this vote.
+/// Returns whether this node follows the leader with this vote.
 async fn is_following(raft: &Raft, vote: Vote) -> bool {
     let (sender, receiver) = oneshot::channel();
-    // Nobody may wait for the answer any more.
+    // The receiver may have been dropped by the time the closure runs.
     let requested = raft
         .external_request(move |state| {
             let _ = sender.send(*state.vote_ref() == vote);

@@ -33,7 +33,7 @@ pub(crate) struct AckFences(parking_lot::Mutex<BTreeMap<RaftId, AckFence>>);
 #[derive(Clone, Default)]
 pub(crate) struct AckFence(Arc<Mutex<u64>>);
 
-/// The fence as it was before an append stream sent anything.
+/// The state of a fence before an append stream sent its first request.
 pub(crate) struct AckFilter {
     fence: AckFence,
     conflicts: u64,

@@ -1,4 +1,4 @@
-//! Workarounds for defects of openraft 0.10.0-alpha.37, one per file. Each file names its test, and says when it can be
+//! Workarounds for bugs in openraft 0.10.0-alpha.37, one per file. Each file names its test and states when it can be
 //! removed.
 
 pub(crate) mod commit_bound;

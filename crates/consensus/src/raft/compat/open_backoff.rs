@@ -11,7 +11,7 @@ use std::time::Duration;
 const BACKOFF_INITIAL: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(160);
 
-/// The delays after consecutive failures. The sequence never ends.
+/// Returns the delays after consecutive failures. The sequence never ends.
 pub(crate) fn delays() -> impl Iterator<Item = Duration> {
     std::iter::successors(Some(BACKOFF_INITIAL), |delay| Some(doubled(*delay)))
 }
@@ -20,7 +20,7 @@ fn doubled(delay: Duration) -> Duration {
     (delay * 2).min(BACKOFF_MAX)
 }
 
-/// The delay before the next attempt. None unless the last attempt failed.
+/// The delay before the next attempt. `None` unless the last attempt failed.
 #[derive(Default)]
 pub(crate) struct OpenBackoff(Option<Duration>);
 

@@ -1,11 +1,10 @@
-//! Whether a quorum still follows this node, asked anew for every read.
+//! Confirms for every read that a quorum still follows this leader.
 //!
-//! openraft says when a quorum last answered the leader. But it takes the answer to an append for an answer to every
-//! request that ends at the same entry, even to one that the follower has not seen yet. So a leader that was paused
-//! could take answers from before its pause for new ones, and read from tables that are out of date.
+//! openraft reports when a quorum last acknowledged the leader. However, it treats the response to an append as
+//! acknowledging every request that ends at the same entry, even one that the follower has not received yet. A leader
+//! that was paused could therefore mistake responses from before the pause for new ones, and serve a stale read.
 //!
-//! Reads therefore need answers of their own: one heartbeat each, which a follower takes only while it has voted for no
-//! other node.
+//! Reads therefore send their own heartbeats, which a follower accepts only if it has not voted for another node since.
 //!
 //! Tested by `vote_check_succeeds_only_for_peers_current_vote`. Remove this file when openraft matches each
 //! response to the request that it acknowledges.
@@ -27,13 +26,13 @@ use crate::transport::ConnectionPurpose;
 use crate::types::runtime::spawn;
 use crate::types::{Member, TypeConfig, Vote};
 
-/// How long a peer is left alone after it could not be reached.
+/// The delay before retrying a peer that was unreachable.
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 
-/// The most reads that wait for the response of one peer.
+/// The maximum number of reads that can wait for one peer's response.
 const PENDING_CHECKS_MAX: usize = 65_536;
 
-/// Asks one peer. Questions that come while a heartbeat is under way share the next one.
+/// The queue of checks for one peer. Checks that arrive while a heartbeat is in flight share the next heartbeat.
 struct PeerQueue {
     member: Member,
     checks: mpsc::Sender<VoteCheck>,
@@ -44,7 +43,7 @@ pub(super) struct VoteCheck {
     pub(super) reply: oneshot::Sender<bool>,
 }
 
-/// Asks the other voters whether they still follow this node.
+/// Checks whether the other voters still follow this node.
 pub(crate) struct QuorumChecker {
     raft: Raft,
     network: Arc<Network>,
@@ -56,14 +55,14 @@ impl QuorumChecker {
         Self { raft, network, peers: Mutex::default() }
     }
 
-    /// The vote by which this node leads now. None if it does not lead.
+    /// Returns the vote under which this node is the leader, or `None` if it is not the leader.
     pub(crate) async fn own_vote(&self) -> Option<Vote> {
         let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
         (vote.committed && vote.leader_id.node_id == *self.raft.node_id()).then_some(vote)
     }
 
-    /// Whether a quorum followed the leader with this vote at some time since the call began. If so, no node with a
-    /// later vote had been elected before the call.
+    /// Returns whether a quorum followed the leader with this vote at some point after the call started. If so, no
+    /// leader with a later vote had been elected before the call.
     pub(crate) async fn confirm_leadership(&self, vote: Vote) -> bool {
         let own = *self.raft.node_id();
         let (configs, members) = {
@@ -101,7 +100,7 @@ impl QuorumChecker {
             spawn(run_vote_checks(self.network.link(id, member, ConnectionPurpose::Control), receiver));
             peers.insert(id, PeerQueue { member: member.clone(), checks });
         }
-        // A full queue means that the peer has not answered for long.
+        // A full queue means that the peer has been unresponsive for a long time, so the check fails.
         let _queued = peers[&id].checks.try_send(VoteCheck { vote, reply });
         async move { response.await.unwrap_or(false) }
     }
@@ -116,11 +115,11 @@ pub(super) async fn run_vote_checks(mut link: PeerLink, mut checks: mpsc::Receiv
         let responses = link.send_heartbeats(stream::iter([heartbeat])).await;
         let response = responses.ok().and_then(|mut responses| responses.pop()?.ok());
         for check in batch.drain(..) {
-            // A read that has a quorum without this answer does not wait for it.
+            // The read may already have reached a quorum and dropped the receiver.
             let _ = check.reply.send(matches!(response, Some(Ok(_))) && check.vote == vote);
         }
         if response.is_none() {
-            // A peer that is gone is not dialled again for every read.
+            // Avoid redialing a dead peer for every read.
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }

@@ -1,10 +1,10 @@
 //! Tracks the requests and responses of one append stream, so that a stream that ends early is reported as an error.
 //!
 //! openraft treats a stream that ends without an error as fully acknowledged, and shares one request source among all
-//! streams to a peer. [`AppendTracker::next`] describes the consequences.
+//! streams to a peer. [`AppendTracker::next_response`] describes the consequences.
 //!
-//! Tested by `peer_shutdown_mid_stream_returns_error`. Remove the early-end check when openraft restarts
-//! replication after a stream that ends with unacknowledged requests.
+//! Tested by `peer_shutdown_mid_stream_returns_error`. Remove the early-end check when openraft
+//! restarts replication after a stream that ends with unacknowledged requests.
 
 use std::future::ready;
 use std::pin::pin;
@@ -24,29 +24,28 @@ use crate::raft::peer_stats::PeerStats;
 use crate::transport::convert;
 use crate::types::{LeaderId, TypeConfig};
 
-/// The longest time until a peer that answers heartbeats has stored entries. Its disk may pause.
+/// How long a peer that still responds to heartbeats may take to store entries. This allows for disk stalls.
 pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What one end of an append stream knows of it. When this is dropped, the requests end.
+/// The sender's state for one append stream. Dropping it ends the request stream.
 pub(crate) struct AppendTracker {
     progress: Arc<StreamProgress>,
     peer: Arc<PeerStats>,
-    /// How long an answer may take while the peer answers heartbeats.
+    /// How long a response may take while the peer still responds to heartbeats.
     response_timeout: Duration,
-    /// Ends the requests. The HTTP/2 connection keeps the requests of a stream even when its answers are no longer
-    /// read. openraft makes the requests of all streams to a peer from one state, so those of the old stream would take
-    /// what is meant for the next one.
+    /// Ends the request stream. The HTTP/2 connection keeps polling a stream's requests even when its responses are no
+    /// longer read. openraft generates the requests of all streams to a peer from shared state, so the old stream would
+    /// consume requests that are meant for the next one.
     abandoned: CancellationToken,
     _abandon_guard: DropGuard,
 }
 
 #[derive(Default)]
 struct StreamProgress {
-    /// Requests that were sent and not answered yet.
+    /// The number of requests that are awaiting a response.
     outstanding: AtomicUsize,
-    /// All requests were sent.
     all_sent: AtomicBool,
-    /// Who sends them.
+    /// The leader that sends the requests.
     leader: OnceLock<LeaderId>,
 }
 
@@ -62,7 +61,8 @@ impl AppendTracker {
         }
     }
 
-    /// The requests as they are sent. `leader` is the state of the node that sends them.
+    /// Converts openraft's requests to their wire format, and counts them as they are sent. `network` supplies the
+    /// leader's status flags.
     pub(crate) fn track_requests<S>(
         &self,
         input: S,
@@ -87,17 +87,18 @@ impl AppendTracker {
         requests.chain(end).filter_map(ready).take_until(self.abandoned.clone().cancelled_owned())
     }
 
-    /// This node, in the term of the requests. None before the first one.
+    /// Returns this node's leader id in the requests, or `None` before the first request.
     pub(crate) fn leader(&self) -> Option<LeaderId> {
         self.progress.leader.get().copied()
     }
 
-    /// The next answer, or None at the end of the stream.
+    /// Returns the next response, or `None` at the end of the stream.
     ///
-    /// Too long a silence while answers are due is an error. So is an end before all requests were made and answered,
-    /// as when the peer stops. openraft takes an end without an error for the end of what it sent. It then goes on with
-    /// what it last wanted to send, however long ago that was. Entries among that may be purged meanwhile. openraft
-    /// would wait for them for ever, and never send what comes after the snapshot that it sent instead.
+    /// Returns an error if an outstanding response times out, or if the stream ends before all requests were sent and
+    /// acknowledged, as happens when the peer stops. openraft treats an end without an error as the completion of
+    /// everything that it sent, and then resumes with the last range that it planned to send, however old. Some of
+    /// those entries may have been purged by then. openraft would wait for them forever, and never send the entries
+    /// that follow the snapshot that it sent instead.
     pub(crate) async fn next_response(
         &self,
         responses: &mut tonic::Streaming<pb::AppendResponse>,

@@ -1,4 +1,4 @@
-//! Appends to a real node, from a peer that the tests play.
+//! Tests that send appends to a real node from a simulated peer.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -35,7 +35,7 @@ struct LinkFixture {
     _dirs: [TempDir; 2],
 }
 
-/// A node that forms a cluster of its own, and the way of another one to it.
+/// Starts a single-node cluster, and creates links to it from a simulated second node.
 async fn node_and_link() -> LinkFixture {
     let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
     let (node, member) = testing::start(dirs[0].path()).await;
@@ -54,10 +54,10 @@ async fn node_and_link() -> LinkFixture {
     LinkFixture { node, link, heartbeats, _dirs: dirs }
 }
 
-/// Later than the term of any election in this test.
+/// Higher than the term of any election in these tests.
 const HIGH_TERM: u64 = u64::MAX / 2;
 
-/// As the leader of a later term would send it.
+/// Returns an empty append from the leader of a higher term.
 fn append_request() -> AppendEntriesRequest<TypeConfig> {
     let leader_id = LeaderId { term: Term(HIGH_TERM), node_id: 2 };
     let vote = Vote { leader_id, committed: true };
@@ -108,11 +108,11 @@ async fn dropping_response_stream_drops_request_stream() {
     node.shutdown().await;
 }
 
-/// All of them share a stream, on which answers come in the order of their requests.
+/// All heartbeats share one stream, on which responses arrive in request order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn response_to_abandoned_heartbeat_is_not_reused() {
     let LinkFixture { node, heartbeats: mut link, _dirs, .. } = node_and_link().await;
-    // The node stands for election when it hears nothing for a while: each time it hears of a higher term.
+    // The node campaigns if it receives nothing for a while, so each round uses a higher term.
     let heartbeat = |round: u64, prev_log_id| {
         let vote = Vote { leader_id: LeaderId { term: Term(HIGH_TERM + 1_000 * round), node_id: 2 }, committed: true };
         stream::once(ready(AppendEntriesRequest { vote, prev_log_id, ..append_request() }))
@@ -125,7 +125,8 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
         assert!(matches!(response, Some(Ok(Ok(_)))), "{response:?}");
         assert!(responses.next().await.is_none());
         drop(responses);
-        // Sent, or about to be. Its answer would be another one.
+        // Abandon a heartbeat that has been sent or is about to be. Its response would be a conflict, unlike the next
+        // one's.
         let mut abandoned = link.stream_append(heartbeat(round, missing), rpc_option());
         abandoned_count += u32::from(futures_util::poll!(&mut abandoned).is_pending());
     }
@@ -137,7 +138,7 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
     node.shutdown().await;
 }
 
-/// To the leader, this is a follower that acknowledged entries, was rolled back, and then rejected a heartbeat.
+/// From the leader's perspective, this follower acknowledged entries, was rolled back, and then rejected a heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ack_arriving_after_heartbeat_conflict_is_rejected() {
     let LinkFixture { node, mut link, mut heartbeats, _dirs } = node_and_link().await;
@@ -153,7 +154,7 @@ async fn ack_arriving_after_heartbeat_conflict_is_rejected() {
     node.shutdown().await;
 }
 
-/// openraft has passed an acknowledgement to its core only when it polls for the next one.
+/// An acknowledgement is guaranteed to have reached openraft's core only once openraft polls for the next one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeat_conflict_waits_for_ack_in_progress() {
     let LinkFixture { node, mut link, mut heartbeats, _dirs } = node_and_link().await;
@@ -181,7 +182,7 @@ async fn vote_check_succeeds_only_for_peers_current_vote() {
     node.shutdown().await;
 }
 
-/// Names an entry that the node does not have.
+/// Returns an append whose previous entry is not in the node's log.
 fn conflicting_request() -> AppendEntriesRequest<TypeConfig> {
     let leader_id = LeaderId { term: Term(HIGH_TERM + 1_000), node_id: 2 };
     let prev_log_id = Some(LogId { leader_id, index: 1_000_000 });

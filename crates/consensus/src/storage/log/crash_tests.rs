@@ -1,7 +1,7 @@
-//! Random lives of a log, each broken off in many places. What was acknowledged is there afterwards, or the log is
-//! refused by name.
+//! Randomized crash tests for the log. After each crash, either all acknowledged data is present, or opening the log
+//! fails with an error that names its path.
 //!
-//! The files and the log are real. Only the end of a life is made by hand, on a copy of the folder.
+//! The tests use the real log and real files. Crashes are simulated by modifying a copy of the directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,17 +22,17 @@ use super::{FORMAT_FILE, LogStore, MARKER_FILE, MarkerStorage, Wal, open_mark, w
 use crate::storage::{Backend, Storage};
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
 
-/// So small that a life fills several files, and reads of them.
+/// Small enough that each run fills several segments and reads entries back from disk.
 const SIZES: WalLimits = WalLimits { segment_bytes: 8 << 10, cached_entries: 5, unwritten_bytes_max: 1 << 20 };
 const RUNS: u64 = 24;
 const STEPS: usize = 40;
 const PAYLOAD_BYTES_MAX: usize = 300;
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-/// Ends of the log that are tried after a step that is followed by some.
+/// Number of crashes simulated after each step that is selected for crashing.
 const CRASHES_PER_STEP: usize = 4;
 
-/// The real files, but small ones.
+/// The file backend with small segments.
 pub(crate) struct SmallSegmentBackend;
 
 impl Backend for SmallSegmentBackend {
@@ -57,30 +57,30 @@ fn open(dir: &Path) -> Result<LogStore, super::LogError> {
     LogStore::open(dir, &Storage::new(Arc::new(SmallSegmentBackend)))
 }
 
-/// What a log has to have, and what it may have.
+/// The data that a recovered log must contain, and the data that it may contain.
 #[derive(Clone, Default)]
 struct ExpectedLog {
-    /// Acknowledged, and neither cut back nor purged since.
+    /// Entries that were acknowledged and have not been truncated or purged since.
     acknowledged: BTreeMap<u64, Entry>,
-    /// All that was ever written at an index.
+    /// Every entry ever written at each index.
     written: BTreeMap<u64, Vec<Entry>>,
     vote: Option<Vote>,
     votes: Vec<Vote>,
-    /// Nothing was acknowledged as purged beyond this.
+    /// The highest index that may have been purged.
     purged: Option<u64>,
 }
 
-/// How a life ends.
+/// A kind of simulated crash.
 #[derive(Debug, Clone, Copy)]
 enum Crash {
-    /// kill -9: all that was written is there.
+    /// `kill -9`: everything that was written survives.
     Kill,
-    /// A power cut in the middle of a write. Some of its sectors are on the disk, in no order, and the mark does not
-    /// know of it.
+    /// A power failure during a write. An arbitrary subset of its sectors reaches the disk, and the durability marker
+    /// is not updated.
     PowerCut,
-    /// The newest file ends anywhere.
+    /// The newest segment is truncated at a random offset.
     Truncation,
-    /// A byte of any file is another.
+    /// One bit is flipped in a random file.
     BitFlip,
 }
 
@@ -92,7 +92,7 @@ struct CrashRun {
     entries: BTreeMap<u64, Entry>,
     next_index: u64,
     term: u64,
-    /// What is committed is never cut back.
+    /// The commit index. Committed entries are never truncated.
     committed: Option<u64>,
     expected: ExpectedLog,
 }
@@ -126,7 +126,7 @@ impl CrashRun {
         let mut batch = Vec::new();
         for _ in 0..count {
             let length = self.rng.random_range(0..PAYLOAD_BYTES_MAX);
-            // Also such that nothing but zeros stands at the end.
+            // Include all-zero payloads, which look like the padding at the end of a segment.
             let byte = if self.rng.random_bool(0.2) { 0 } else { self.rng.random() };
             let payload = EntryPayload::Normal(BatchBytes(Bytes::from(vec![byte; length])));
             let entry = Entry { log_id: LogId { leader_id, index: self.next_index }, payload };
@@ -137,7 +137,7 @@ impl CrashRun {
         }
         let (done, flushed) = TypeConfig::oneshot();
         self.log.append(batch, IOFlushed::signal(done)).await.unwrap();
-        // Some are never waited for: the next acknowledgement is of them too.
+        // Leave some appends unawaited. The next acknowledgement covers them too.
         if self.rng.random_bool(0.7) {
             flushed.await.unwrap().unwrap();
             self.acknowledge_all();
@@ -153,7 +153,7 @@ impl CrashRun {
         self.acknowledge_all();
     }
 
-    /// As a follower does for a new leader: never without a later term.
+    /// Truncates the log as a follower does for a new leader, which always has a higher term.
     async fn truncate(&mut self) {
         let first = self.expected.purged.max(self.committed).map_or(0, |index| index + 1);
         if self.next_index <= first {
@@ -186,11 +186,11 @@ impl CrashRun {
         self.log.save_committed(Some(entry.log_id)).await.unwrap();
     }
 
-    /// Stops and starts, in good order.
+    /// Closes the log cleanly and reopens it.
     async fn reopen(&mut self) {
         self.log.close().await.unwrap();
         self.acknowledge_all();
-        // The old one ends first: two of them would write.
+        // Drop the old store first, so that there are never two writers.
         let other = TempDir::new().unwrap();
         self.log = open(other.path()).unwrap();
         self.log = open(self.dir.path()).unwrap();
@@ -200,9 +200,9 @@ impl CrashRun {
         self.expected.acknowledged.clone_from(&self.entries);
     }
 
-    /// Breaks off a copy, and looks at what is left.
+    /// Simulates a crash on a copy of the directory, and checks the recovered log.
     async fn crash(&mut self, crash: Crash) {
-        // Nothing is written while it is copied.
+        // Make sure that no write is in progress during the copy.
         self.log.close().await.unwrap();
         self.acknowledge_all();
         let copy = TempDir::new().unwrap();
@@ -226,8 +226,8 @@ impl CrashRun {
         }
     }
 
-    /// Appends something, and takes a part of that away again. The mark is as before, because it is written after the
-    /// write.
+    /// Appends entries, and then reverts some of the written sectors in the copy. The durability marker is reverted
+    /// too, because it is updated only after the write.
     async fn power_cut(&mut self, copy: &Path, expected: &mut ExpectedLog) -> String {
         let mark = fs::read(self.dir.path().join(MARKER_FILE)).unwrap();
         let file = newest_file(self.dir.path());
@@ -239,7 +239,7 @@ impl CrashRun {
         copy_dir(self.dir.path(), copy);
         let newest = newest_file(copy);
         if newest.file_name() != file.file_name() {
-            // The append began another file, and the old one was synced whole.
+            // The append started a new segment, so the old one was fully synced.
             return String::new();
         }
         fs::write(copy.join(MARKER_FILE), mark).unwrap();
@@ -289,7 +289,7 @@ async fn check(expected: &ExpectedLog, log: &mut LogStore, context: &str) {
     assert!(vote.is_none_or(|vote| expected.votes.contains(&vote)), "{context}: {vote:?} was never given");
     let first = log.purged().map_or(0, |id| id.index + 1);
     assert!(first <= expected.purged.map_or(0, |index| index + 1), "{context}: purged up to {first}");
-    // What is damaged in place is found when it is read.
+    // Corruption within a record may only be detected when the record is read.
     let Ok(entries) = log.try_get_log_entries(first..u64::MAX).await else { return };
     let found: BTreeMap<u64, Entry> = entries.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
     for (index, entry) in &expected.acknowledged {
@@ -302,7 +302,7 @@ async fn check(expected: &ExpectedLog, log: &mut LogStore, context: &str) {
     }
 }
 
-/// The files that hold the log, in order.
+/// Returns the segment files, in order.
 pub(super) fn log_files(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = fs::read_dir(dir.join("wal")).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
@@ -320,12 +320,12 @@ pub(super) fn newest_file(dir: &Path) -> PathBuf {
     log_files(dir).pop().unwrap()
 }
 
-/// Files are longer than what they hold.
+/// Returns the length of a file without its zero padding.
 pub(super) fn content_bytes(file: &[u8]) -> usize {
     file.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// The mark first: it is never newer than the files.
+/// Copies the durability marker first, so that it is never newer than the segments.
 fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to.join("wal")).unwrap();
     for path in all_files(from).into_iter().rev() {
@@ -333,7 +333,7 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Takes longer than 5 s: hundreds of logs are broken off, each synced.
+/// Takes longer than 5 s: it syncs and crashes hundreds of logs.
 #[tokio::test]
 async fn acknowledged_data_survives_crash_or_open_fails_with_path() {
     for seed in 0..RUNS {

@@ -1,13 +1,13 @@
-//! What the log is known to have had: the vote, and the last entry that was acknowledged.
+//! The durability marker, which records the vote and the last acknowledged entry outside the log.
 //!
-//! Damage in the newest file of the log looks like the end of the log. The tail vanishes without an error, and with it
-//! entries that this node acknowledged, or its vote. So both are also noted here, after each fsync of the log. A log
-//! that comes back with less was damaged, and the node does not vote from it.
+//! Corruption in the newest segment looks like the end of the log, so acknowledged entries or the vote could be lost
+//! silently. Both are therefore also recorded here after each fsync of the log. A log that is behind the marker at
+//! startup is corrupt, and the node must not vote with it.
 //!
-//! The mark itself is not synced with every append. After a power cut it may be older than the log, but never newer. If
-//! the log was damaged as well, the loss of what came after the mark is not noticed.
+//! The marker is not synced on every append. After a power failure it may be older than the log, but never newer. If
+//! the log is corrupted at the same time, the loss of entries after the marker goes undetected.
 //!
-//! When the log is cut back on purpose, the mark is cut back first.
+//! Before the log is truncated deliberately, the marker is lowered.
 
 use std::fs::File;
 use std::io;
@@ -18,12 +18,12 @@ use leasehold_failpoints::failpoint;
 
 use super::record::{StoredLogId, StoredVote};
 
-/// Two slots are written in turn, so that a torn write leaves the other one.
+/// Size of a slot. Two slots are written alternately, so that a torn write leaves one of them intact.
 pub(super) const SLOT_BYTES: usize = 64;
 const SLOTS: u64 = 2;
-/// What lies behind the slots is not looked at.
+/// Any bytes after the slots are ignored.
 const BYTES_MAX: usize = SLOT_BYTES * SLOTS as usize;
-/// Version, sequence number, presence flags, log id, vote; the CRC follows.
+/// Size of the version, sequence number, presence flags, log id and vote. The CRC follows them.
 pub(super) const CONTENT_BYTES: usize = 1 + 8 + 1 + 24 + 24;
 const VERSION: u8 = 1;
 const HAS_LAST: u8 = 1;
@@ -36,13 +36,13 @@ pub(super) struct DurabilityMarker {
     pub(super) vote: Option<StoredVote>,
 }
 
-/// The bytes of the mark: a file, or what a simulation puts in its place.
+/// Storage for the durability marker: a file, or a substitute in a simulation.
 pub trait MarkerStorage: Send + 'static {
-    /// All of them.
+    /// Reads the entire contents.
     fn read(&self) -> io::Result<Vec<u8>>;
-    /// Writes at an offset; durable with the next [`MarkerStorage::sync`].
+    /// Writes `bytes` at `offset`. They become durable with the next [`MarkerStorage::sync`].
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Makes them durable.
+    /// Makes all previous writes durable.
     fn sync(&mut self) -> io::Result<()>;
 }
 
@@ -62,13 +62,12 @@ impl MarkerStorage for File {
     }
 }
 
-/// Opens or makes the real file.
+/// Opens or creates the marker file.
 pub(crate) fn open(path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
     let file = File::options().create(true).truncate(false).read(true).write(true).open(path)?;
     Ok(Box::new(file))
 }
 
-/// The file that holds the mark.
 pub(super) struct MarkerFile {
     file: Box<dyn MarkerStorage>,
     sequence: u64,
@@ -76,7 +75,8 @@ pub(super) struct MarkerFile {
 }
 
 impl MarkerFile {
-    /// Reads the mark. A file without a whole slot is an error: it was damaged. `path` is what errors name.
+    /// Reads the newest valid slot. A non-empty file without a valid slot is corrupt. `path` is only used in error
+    /// messages.
     pub(super) fn open(file: Box<dyn MarkerStorage>, path: &Path) -> io::Result<Self> {
         let bytes = file.read()?;
         let mut newest: Option<(u64, DurabilityMarker)> = None;
@@ -98,7 +98,7 @@ impl MarkerFile {
         self.marker
     }
 
-    /// Notes a state of the log that is durable. Cheap: one write into the page cache.
+    /// Records a durable state of the log. This is a single write to the page cache, without a sync.
     pub(super) fn set(&mut self, marker: DurabilityMarker) -> io::Result<()> {
         if marker == self.marker {
             return Ok(());
@@ -111,7 +111,7 @@ impl MarkerFile {
         Ok(())
     }
 
-    /// The same, durably: before the log is cut back, and for votes.
+    /// Like `set`, but also syncs the file. Used for votes and before the log is truncated.
     pub(super) fn set_durably(&mut self, marker: DurabilityMarker) -> io::Result<()> {
         if marker == self.marker {
             return Ok(());
@@ -143,7 +143,7 @@ pub(super) fn encode(sequence: u64, marker: DurabilityMarker) -> [u8; SLOT_BYTES
     bytes
 }
 
-/// None for a slot that was never written, or torn.
+/// Returns `None` if the slot is torn or was never written.
 pub(super) fn decode(bytes: &[u8; SLOT_BYTES]) -> io::Result<Option<(u64, DurabilityMarker)>> {
     let (content, rest) = bytes.split_at(CONTENT_BYTES);
     if crc32fast::hash(content).to_le_bytes() != rest[..4] || content[0] == 0 {

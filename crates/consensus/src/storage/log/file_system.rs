@@ -1,13 +1,13 @@
-//! Which file systems a direct write with `RWF_DSYNC` is durable on when it returns.
+//! Detects whether a direct write with `RWF_DSYNC` is durable on the log's file system.
 
 use std::path::Path;
 
 use rustix::fs::{FsWord, statfs};
 
-/// Local file systems whose code in the kernel we know to heed the flag, by their magic numbers (statfs(2)). Under an
-/// overlay lies one of them.
+/// Local file systems whose kernel code is known to honor the flag, by magic number (statfs(2)). An overlay is assumed
+/// to be backed by one of the others.
 ///
-/// FUSE hands a write on without the flag, and what a file server makes of it is not known.
+/// FUSE drops the flag, and the behavior of file servers is unknown.
 const DSYNC_FILE_SYSTEMS: [(FsWord, &str); 8] = [
     (0xEF53, "ext4"),
     (0x5846_5342, "xfs"),
@@ -19,7 +19,7 @@ const DSYNC_FILE_SYSTEMS: [(FsWord, &str); 8] = [
     (0x8584_58F6, "ramfs"),
 ];
 
-/// Whether a write to a file in `dir` needs no fsync after it. Logs the answer.
+/// Returns whether writes in `dir` are durable without a separate fsync, and logs the result.
 pub(super) fn supports_dsync_writes(dir: &Path) -> bool {
     let kind = statfs(dir).map(|found| found.f_type);
     let known = kind.as_ref().ok().and_then(|kind| name_if_supported(*kind));

@@ -1,6 +1,7 @@
-//! Group commit: one fsync serves all appends that wait for one.
+//! Group commit: a single fsync covers all pending appends.
 //!
-//! An append that finds no fsync under way starts one at once; those that come while it runs share the next.
+//! If no fsync is in progress, an append starts one immediately. Appends that arrive during an fsync share the next
+//! one.
 //!
 //! Rejected optimizations, with their throughput relative to this code on two cores:
 //!
@@ -24,11 +25,11 @@ use crate::types::TypeConfig;
 use crate::types::histogram::{self, Histogram};
 use crate::types::runtime::spawn;
 
-/// What waits for an fsync.
+/// An operation that is waiting for an fsync.
 pub(crate) enum SyncWaiter {
-    /// An append of openraft.
+    /// An append from openraft.
     Append(IOFlushed<TypeConfig>),
-    /// A vote, or anything else that is awaited.
+    /// Any other operation, such as saving a vote.
     Task(oneshot::Sender<io::Result<()>>),
 }
 
@@ -36,16 +37,16 @@ impl SyncWaiter {
     fn complete(self, result: io::Result<()>) {
         match self {
             Self::Append(flushed) => flushed.io_completed(result),
-            // A task that went away does not want to know.
+            // The receiver may have been dropped.
             Self::Task(done) => drop(done.send(result)),
         }
     }
 }
 
-/// Reports the end of a sync to those that wait for it. If this is dropped before, it reports that the log is gone.
+/// Reports the result of a sync to its waiters. If it is dropped without a report, the waiters get an error.
 pub struct SyncCompletion {
     waiters: Vec<SyncWaiter>,
-    /// What the log has once this fsync is done.
+    /// The log state that is durable once this fsync completes.
     durable: DurabilityMarker,
     truncations: u64,
     started_at: Instant,
@@ -53,7 +54,7 @@ pub struct SyncCompletion {
 }
 
 impl SyncCompletion {
-    /// The sync is done, or failed.
+    /// Completes the sync with `result`.
     pub fn report(mut self, result: io::Result<()>) {
         let result = result.and_then(|()| failpoint!("log::sync::after"));
         let result = result.and_then(|()| self.flusher.update_marker(self.durable, self.truncations));
@@ -68,7 +69,7 @@ impl SyncCompletion {
 }
 
 impl Drop for SyncCompletion {
-    /// The worker ended before it could report. Callers must not wait for it for ever.
+    /// Fails the remaining waiters, which would otherwise hang if the worker stopped before reporting.
     fn drop(&mut self) {
         for waiting in self.waiters.drain(..) {
             waiting.complete(Err(io::Error::other("the log worker has stopped")));
@@ -76,7 +77,7 @@ impl Drop for SyncCompletion {
     }
 }
 
-/// `io::Error` cannot be cloned.
+/// Works around `io::Error` not implementing `Clone`.
 fn clone_result(result: &io::Result<()>) -> io::Result<()> {
     result.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string()))
 }
@@ -85,7 +86,7 @@ fn clone_result(result: &io::Result<()>) -> io::Result<()> {
 struct SyncQueue {
     waiters: Vec<SyncWaiter>,
     in_flight: bool,
-    /// Set once an fsync has failed. Nothing after that may be acknowledged, whatever the disk says then.
+    /// Set once an fsync has failed. Nothing may be acknowledged afterwards, even if a later fsync would succeed.
     failure: Option<String>,
 }
 
@@ -94,19 +95,18 @@ pub(crate) struct Flusher {
     queue: Mutex<SyncQueue>,
     marker_state: Mutex<MarkerState>,
     wake_sender: mpsc::UnboundedSender<()>,
-    /// How long the syncs took.
     pub(super) sync_durations: Histogram,
 }
 
 struct MarkerState {
     file: MarkerFile,
-    /// How often the log was cut back.
+    /// Number of times that the log has been truncated.
     truncations: u64,
 }
 
 impl Flusher {
-    /// `log` is shared with the log store. A task starts every fsync after the first one, because the worker that
-    /// reports the end of an fsync must not wait for the log.
+    /// Creates the flusher for `log`, which is shared with the log store. Queued fsyncs are started by a background
+    /// task, because the worker that reports a completed fsync must not block on the log's mutex.
     pub(super) fn start(log: &Arc<Mutex<Box<dyn Wal>>>, file: MarkerFile) -> Arc<Self> {
         let (wake_sender, mut wake) = mpsc::unbounded_channel();
         let marker_state = Mutex::new(MarkerState { file, truncations: 0 });
@@ -122,7 +122,7 @@ impl Flusher {
         flusher
     }
 
-    /// Reports to `waiting` when everything that was written to `log` so far is on disk.
+    /// Notifies the waiter once everything written to `log` so far is durable.
     pub(crate) fn sync(self: &Arc<Self>, log: &mut dyn Wal, waiting: SyncWaiter) {
         let idle = {
             let mut queue = self.queue.lock();
@@ -161,12 +161,12 @@ impl Flusher {
         }
     }
 
-    /// Notes what the log has now. This comes before any caller is told.
+    /// Records the durable state in the marker. Must be called before any waiter is notified.
     fn update_marker(&self, durable: DurabilityMarker, truncations: u64) -> io::Result<()> {
         failpoint!("log::mark::before")?;
         let mut marker_state = self.marker_state.lock();
         let current = marker_state.file.get();
-        // If the log was cut back during this fsync, what it had then says nothing about what it must have.
+        // If the log was truncated during this fsync, `durable.last` may have been removed and must not be recorded.
         let last = if truncations == marker_state.truncations { durable.last } else { current.last };
         let marker = DurabilityMarker { last, vote: durable.vote };
         if marker.vote == current.vote {
@@ -177,7 +177,7 @@ impl Flusher {
         failpoint!("log::mark::after")
     }
 
-    /// Call this before the log is cut back to `last`. From then on the log need not have more than that.
+    /// Durably lowers the marker to `last`. Must be called before the log is truncated to `last`.
     pub(super) fn prepare_truncation(&self, last: Option<StoredLogId>) -> io::Result<()> {
         let mut marker_state = self.marker_state.lock();
         marker_state.truncations += 1;
@@ -193,7 +193,7 @@ impl Flusher {
             queue.failure.get_or_insert_with(|| format!("an earlier fsync of the log failed: {error}"));
         }
         if !queue.waiters.is_empty() {
-            // The receiver ends only with the log store.
+            // The receiver is only dropped together with the log store.
             let _ = self.wake_sender.send(());
         }
     }

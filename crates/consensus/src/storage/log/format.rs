@@ -1,4 +1,4 @@
-//! The bytes of the log's files: a header in a block of its own, then records.
+//! The on-disk format of a log segment: one header block, followed by records.
 
 use std::io;
 
@@ -7,26 +7,25 @@ use leasehold_state_machine::codec;
 use super::record::{StoredLogId, StoredPayload, StoredVote};
 use super::wal::WalState;
 
-/// What is written at once to a disk.
+/// The unit of disk writes.
 pub(super) const BLOCK_BYTES: usize = 4_096;
 const MAGIC: [u8; 8] = *b"LHLOGSEG";
 const VERSION: u8 = 1;
-/// Length of what follows, and checksum.
+/// Size of a record's prefix, which holds the length of the body and the checksum.
 pub(super) const PREFIX_BYTES: usize = 8;
 
-/// How a file begins: what the log held then.
+/// The header of a segment, with the state of the log when the segment was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) number: u64,
-    /// The checksum of the last record of the file before it.
+    /// The checksum of the last record in the previous segment.
     pub(super) prev_checksum: u32,
     pub(super) state: WalState,
 }
 
-/// A header as it is written.
 pub(super) struct EncodedHeader {
     pub(super) bytes: Vec<u8>,
-    /// What the first record goes on from.
+    /// The header's checksum, which seeds the checksum of the first record.
     pub(super) checksum: u32,
 }
 
@@ -50,7 +49,8 @@ impl SegmentHeader {
         EncodedHeader { bytes, checksum }
     }
 
-    /// Returns the header, and the checksum that the first record goes on from. None if no header was ever written.
+    /// Returns the header and its checksum, which seeds the checksum of the first record. Returns `None` if no header
+    /// was ever written.
     pub(super) fn decode(block: &[u8]) -> io::Result<Option<(Self, u32)>> {
         if block.iter().all(|byte| *byte == 0) {
             return Ok(None);
@@ -78,11 +78,11 @@ impl SegmentHeader {
     }
 }
 
-/// One thing that was written to the log.
+/// A record in the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Record {
     Entry(StoredLogId, StoredPayload),
-    /// The log ends here: what came after it is removed.
+    /// Removes all entries after the given one.
     Truncate(Option<StoredLogId>),
     Purge(StoredLogId),
     Vote(StoredVote),
@@ -90,8 +90,8 @@ pub(super) enum Record {
 }
 
 impl Record {
-    /// Adds the record's bytes to `out`, or none on an error. `follows` is the checksum of the record before. Returns
-    /// the checksum of this one.
+    /// Appends the encoded record to `out` and returns its checksum, which is chained from that of the previous record.
+    /// Leaves `out` unchanged on error.
     pub(super) fn encode(&self, prev_checksum: u32, out: &mut Vec<u8>) -> io::Result<u32> {
         if let Self::Entry(_, payload) = self
             && payload.len() > codec::VALUE_BYTES_MAX
@@ -135,8 +135,8 @@ impl Record {
         Ok(checksum)
     }
 
-    /// The record at the start of `bytes`, its length and its checksum. None if there is no record that follows the one
-    /// before.
+    /// Decodes the record at the start of `bytes`, and returns it with its length and checksum. Returns `None` if there
+    /// is no complete record whose checksum chains from the previous one.
     pub(super) fn decode(bytes: &[u8], prev_checksum: u32) -> io::Result<Option<(Self, usize, u32)>> {
         let Some((length, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
         let Some((sum, rest)) = rest.split_first_chunk::<4>() else { return Ok(None) };
@@ -189,7 +189,7 @@ fn read_flag(bytes: &mut &[u8]) -> io::Result<bool> {
     }
 }
 
-/// Takes the next bytes off.
+/// Consumes the next `N` bytes.
 pub(super) fn read_array<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u8; N]> {
     let (taken, rest) = bytes.split_first_chunk().ok_or_else(|| corruption_error("truncated record".to_owned()))?;
     *bytes = rest;

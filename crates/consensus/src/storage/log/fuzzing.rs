@@ -1,4 +1,4 @@
-//! What the fuzz targets of the log do with an input: records, the mark, and whole files.
+//! Fuzz targets for log records, the durability marker and whole segments.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,18 +18,18 @@ use crate::fuzzing::sample_entries;
 use crate::storage::Storage;
 use crate::types::{LeaderId, LogId, Term, TypeConfig, Vote};
 
-/// More than a log of this has entries.
+/// More entries than any fuzzed log can contain.
 const INDEX_MAX: u64 = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
 
-/// A record as a file has it, without length and checksum.
+/// Encodes a record without its length and checksum.
 fn encode_body(record: &Record) -> Vec<u8> {
     let mut bytes = Vec::new();
     record.encode(0, &mut bytes).expect("it is short enough");
     bytes.split_off(PREFIX_BYTES)
 }
 
-/// Records of these bodies, as a file has them after what has this checksum.
+/// Adds a length and a checksum to each body, chaining the checksums from `checksum`.
 fn encode_chained<'a>(mut checksum: u32, bodies: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for encode_body in bodies {
@@ -42,7 +42,7 @@ fn encode_chained<'a>(mut checksum: u32, bodies: impl Iterator<Item = &'a [u8]>)
     bytes
 }
 
-/// The body of a record.
+/// Decodes the input as a record body.
 pub(crate) fn run_records(data: &[u8]) -> bool {
     let bytes = encode_chained(7, std::iter::once(data));
     let Ok(Some((record, length, checksum))) = Record::decode(&bytes, 7) else { return false };
@@ -69,7 +69,7 @@ pub(crate) fn record_seeds() -> Vec<Vec<u8>> {
     entries.chain(others).map(|record| encode_body(&record)).collect()
 }
 
-/// One slot of the mark; with an odd first byte its CRC is put right.
+/// Decodes the input as one slot of the durability marker. If the first byte is odd, the CRC is fixed up first.
 pub(crate) fn run_markers(data: &[u8]) -> bool {
     let Some((mode, bytes)) = data.split_first() else { return false };
     let mut slot = [0; durability_marker::SLOT_BYTES];
@@ -103,9 +103,9 @@ fn runtime() -> &'static Runtime {
     })
 }
 
-/// Reads the input as a file of the log, in a folder that is otherwise whole. If the first byte is odd, the input is a
-/// list of record bodies, each after its length in two bytes. The header and the checksums are then added. The log must
-/// be refused, or everything in it must be readable.
+/// Opens the input as the only segment of an otherwise valid log. If the first byte is odd, the input is a list of
+/// record bodies, each with a two-byte length prefix, and the header and checksums are added. The log must either be
+/// rejected or be fully readable.
 pub(crate) fn run_files(data: &[u8]) -> bool {
     let Some((mode, bytes)) = data.split_first() else { return false };
     let content = if mode % 2 == 1 { with_checksums(bytes) } else { bytes.to_vec() };
@@ -156,7 +156,7 @@ pub(crate) fn file_seeds() -> Vec<Vec<u8>> {
     vec![[&[0], content].concat(), [vec![1], strip_checksums(content)].concat()]
 }
 
-/// Takes header and checksums out again.
+/// The inverse of `with_checksums`.
 fn strip_checksums(content: &[u8]) -> Vec<u8> {
     let (_, mut checksum) = SegmentHeader::decode(&content[..BLOCK_BYTES]).expect("a header").expect("a header");
     let (mut records, mut rest) = (Vec::new(), &content[BLOCK_BYTES..]);

@@ -1,9 +1,7 @@
-//! The durable Raft log and vote: openraft's log store.
+//! Durable storage for the Raft log and the vote. This is the node's implementation of openraft's log store.
 //!
-//! Appends are readable at once, and acknowledged when they are on disk. A failed fsync is never tried again as if
-//! nothing had happened: openraft stops the node.
-//!
-//! This folder uses only the modules beside the folders, and no other folder.
+//! Appended entries are readable immediately, and are acknowledged once they are on disk. A failed fsync is never
+//! retried: openraft stops the node.
 
 #[cfg(test)]
 mod crash_tests;
@@ -56,28 +54,27 @@ const FORMAT_FILE: &str = "format";
 const MARKER_FILE: &str = "mark";
 const FORMAT_MAGIC: [u8; 8] = *b"LHRAFTLG";
 const FORMAT_VERSION: u8 = 2;
-/// The most bytes of entries that one read returns, except that it returns at least one entry. One append message
-/// carries as much, and has to get through a slow link within [`crate::raft::network::APPEND_TIMEOUT`].
+/// Maximum number of bytes per read, except that at least one entry is always returned. This is also the size of an
+/// append request, which must cross a slow link within [`crate::raft::network::APPEND_TIMEOUT`].
 const READ_BYTES_MAX: usize = 512 << 10;
 
-/// The log cannot be opened.
+/// An error while opening the log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
-    /// The file that marks the format.
+    /// The format file cannot be used.
     #[error("{}", remedy::describe_record_error(.0))]
     Format(#[from] files::RecordError),
-    /// An error of the file system, or a damaged record. A node never votes or serves from a damaged log, because that
-    /// may have forgotten a vote or an entry that was acknowledged.
+    /// A file system error or a corrupt record. A node never votes or serves with a corrupt log, which may have lost a
+    /// vote or an acknowledged entry.
     #[error("the Raft log in {path} cannot be used: {source}. {}", remedy::for_io_error(source))]
     Open {
-        /// Folder of the log.
+        /// The log directory.
         path: PathBuf,
-        /// What is wrong.
         source: io::Error,
     },
 }
 
-/// Log and vote of one node. Cheap to clone: the clones are openraft's readers.
+/// The log and the vote of one node. Cheap to clone, and clones serve as openraft's log readers.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: Arc<Mutex<Box<dyn Wal>>>,
@@ -85,13 +82,13 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// Opens the log in `dir`, or makes an empty one. Blocks.
+    /// Opens the log in `dir`, or creates an empty one. Blocks.
     pub(crate) fn open(dir: &Path, storage: &Storage) -> Result<Self, LogError> {
         let io = |source| LogError::Open { path: dir.to_path_buf(), source };
         let log_dir = dir.join("wal");
         let format_path = dir.join(FORMAT_FILE);
         if files::read_record(&format_path, FORMAT_MAGIC, FORMAT_VERSION)?.is_none() {
-            // An empty folder is what a node leaves that ends while it makes its log.
+            // An empty directory is allowed, because a crash while creating the log leaves one behind.
             if !is_empty(&log_dir).map_err(io)? || dir.join(MARKER_FILE).exists() {
                 return Err(io(io::Error::new(
                     io::ErrorKind::InvalidData,
@@ -122,7 +119,7 @@ impl LogStore {
         self.log.lock().state().last.map(LogId::from)
     }
 
-    /// The leader that this node has voted for, and the last entry.
+    /// Returns the leader that this node has voted for, and the id of the last entry.
     pub(crate) fn vote_and_last(&self) -> (Option<LeaderId>, Option<LogId>) {
         let state = self.log.lock().state();
         (state.vote.map(|vote| Vote::from(vote).leader_id), state.last.map(LogId::from))
@@ -136,8 +133,8 @@ impl LogStore {
         self.log.lock().state().committed.map(LogId::from)
     }
 
-    /// The entries from `from` up to and without `to`, as far as the log has them. Returns at most `bytes_max`, but at
-    /// least one entry. Blocks if they are not in memory.
+    /// Returns the available entries in `from..to`, limited to `bytes_max` but at least one. Blocks if they are not
+    /// cached in memory.
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if from >= to {
             return Ok(Vec::new());
@@ -146,7 +143,7 @@ impl LogStore {
         stored.into_iter().map(from_stored).collect()
     }
 
-    /// As [`Self::read`], but without holding up other callers while the disk is slow.
+    /// Like [`Self::read`], but reads from disk on a blocking thread, without holding the log's mutex.
     async fn read_or_fetch(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if from >= to {
             return Ok(Vec::new());
@@ -155,7 +152,7 @@ impl LogStore {
             let (fetch, purged) = {
                 let log = self.log.lock();
                 let Some(fetch) = log.prepare_disk_read(from, to, bytes_max) else {
-                    // The entries are in memory, for as long as the log is locked.
+                    // The entries stay cached while the log is locked.
                     let stored = log.read(from, to, bytes_max)?;
                     drop(log);
                     return stored.into_iter().map(from_stored).collect();
@@ -164,32 +161,30 @@ impl LogStore {
             };
             let stored = spawn_blocking(fetch).await.map_err(io::Error::other)?;
             if stored.is_err() && self.log.lock().state().purged != purged {
-                // The log was purged meanwhile, so its file may already be used for other entries.
+                // The log was purged during the read, so the segment may have been recycled.
                 continue;
             }
             return stored?.into_iter().map(from_stored).collect();
         }
     }
 
-    /// How long it took to write the log to the disk.
     pub(crate) fn sync_durations(&self) -> HistogramSnapshot {
         self.flusher.sync_durations.snapshot()
     }
 
-    /// None while the log takes no more than `bytes_max`. After that, the last entry that has to go for the log to take
-    /// about half of it.
+    /// If the log is larger than `bytes_max`, returns the index to purge through to shrink it to about half of that.
     pub(crate) fn purge_point_for_size(&self, bytes_max: u64) -> Option<u64> {
         let log = self.log.lock();
         log.purge_point_for_size(bytes_max).and_then(|_| log.purge_point_for_size(bytes_max / 2))
     }
 
-    /// Whether the log has another entry at this one's index.
+    /// Returns whether the log has a different entry at the index of `id`.
     pub(crate) fn conflicts_with(&self, id: LogId) -> io::Result<bool> {
         let found = self.log.lock().read(id.index, id.index.saturating_add(1), 1)?;
         Ok(found.first().is_some_and(|(found, _)| LogId::from(*found) != id))
     }
 
-    /// Everything written so far is on disk when this returns.
+    /// Waits until everything written so far is durable.
     async fn sync(&self) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
         self.flusher.sync(&mut **self.log.lock(), SyncWaiter::Task(done));
@@ -198,15 +193,16 @@ impl LogStore {
 
     fn purge_unsynced(&self, id: StoredLogId) -> io::Result<()> {
         let mut log = self.log.lock();
-        // The last entry may be of a later term than this one and have a lower index. A former leader left it, and a
-        // snapshot corrects it. To remove it is a cut, and a cut is marked first.
+        // A former leader may have left a last entry with a higher term but a lower index than the snapshot's `id`.
+        // Removing it is a truncation, so the marker must be lowered first.
         if log.state().last.is_some_and(|last| last > id && last.index() < id.index()) {
             self.flusher.prepare_truncation(Some(id))?;
         }
         log.purge(id)
     }
 
-    /// Forgets everything through `id`, which may lie beyond the last entry (the checkpoint is ahead of the log).
+    /// Durably purges all entries through `id`, which may be beyond the last entry if the checkpoint is ahead of the
+    /// log.
     pub(crate) async fn purge_through(&self, id: LogId) -> io::Result<()> {
         failpoint!("recovery::purge::before")?;
         self.purge_unsynced(id.into())?;
@@ -214,13 +210,13 @@ impl LogStore {
         failpoint!("recovery::purge::after")
     }
 
-    /// Makes everything durable at the end, the last committed id too.
+    /// Makes everything durable before shutdown, including the last committed id.
     pub(crate) async fn close(&self) -> io::Result<()> {
         self.sync().await
     }
 }
 
-/// Whether there is no such folder, or nothing in it.
+/// Returns whether the directory is empty or does not exist.
 fn is_empty(dir: &Path) -> io::Result<bool> {
     match std::fs::read_dir(dir) {
         Ok(mut entries) => Ok(entries.next().is_none()),
@@ -229,17 +225,15 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// An entry, for people.
 fn describe_entry(id: Option<StoredLogId>) -> String {
     id.map_or_else(|| "nothing".to_owned(), |id| format!("entry {}", id.index()))
 }
 
-/// Where a log ends, for people.
 fn describe_end(last: Option<StoredLogId>) -> String {
     last.map_or_else(|| "it is empty".to_owned(), |_| format!("it ends at {}", describe_entry(last)))
 }
 
-/// Refuses a log that contradicts itself, or has less than this node acknowledged.
+/// Fails if the log is inconsistent, or is missing an entry or a vote that this node acknowledged.
 fn check_against_marker(state: &WalState, marker: &MarkerFile) -> io::Result<()> {
     let marker = marker.get();
     let corruption_error = |text: String| Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -310,8 +304,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        // This is only a hint for the next start, and goes to disk with the next append. It never goes beyond the last
-        // entry.
+        // The commit index is only a hint for the next start, so it is synced with the next append. It must never
+        // exceed the last entry.
         let mut log = self.log.lock();
         if let Some(committed) = committed.map(StoredLogId::from)
             && log.state().last.is_some_and(|last| last >= committed)
@@ -342,7 +336,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        // This is durable with whatever is written next, because the records of a log keep their order.
+        // No sync is needed: records are written in order, so the truncation is durable before any later write.
         let mut log = self.log.lock();
         let state = log.state();
         let from = last.map_or(0, |id| id.index + 1);
@@ -362,7 +356,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.purge_unsynced(id.into())?;
         failpoint!("log::purge::after")?;
         let (done, _) = oneshot::channel();
-        // Files are removed once the purge is on disk. No caller has to wait for that.
+        // Start a sync without waiting for it. Segments are freed once the purge is durable.
         self.flusher.sync(&mut **self.log.lock(), SyncWaiter::Task(done));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What the Raft log holds, in the shapes that are stored.
+//! The stored representations of log ids, votes and entry payloads.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use openraft::entry::EntryPayload;
 use super::format::{corruption_error, read_array};
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, Vote, decode_membership};
 
-/// A log id: leader's term and node, index. Ordered as in Raft.
+/// A log id, consisting of the leader's term, the leader's Raft id and the index. Ordered as in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredLogId {
     term: u64,
@@ -18,7 +18,7 @@ pub struct StoredLogId {
 }
 
 impl StoredLogId {
-    /// The entry's index.
+    /// Returns the log index.
     #[must_use]
     pub fn index(self) -> u64 {
         self.index
@@ -49,7 +49,7 @@ impl From<StoredLogId> for LogId {
     }
 }
 
-/// A vote: for which node, in which term, and whether a quorum granted it.
+/// A vote, consisting of the term, the candidate, and whether a quorum has granted it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredVote {
     term: u64,
@@ -83,7 +83,7 @@ impl StoredVote {
     }
 }
 
-/// An entry's payload: a kind, and the bytes as the proposer encoded them.
+/// The kind and the encoded bytes of an entry's payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredPayload {
     kind: PayloadKind,
@@ -125,20 +125,19 @@ impl StoredPayload {
         Ok(Self { kind, bytes: Bytes::copy_from_slice(payload) })
     }
 
-    /// Bytes of the payload.
+    /// Returns the length of the payload in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether it has none.
+    /// Returns whether the payload is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 }
 
-/// Takes an entry apart for the log.
 pub(crate) fn to_stored(entry: Entry) -> (StoredLogId, StoredPayload) {
     let (kind, bytes) = match entry.payload {
         EntryPayload::Blank => (PayloadKind::Blank, Bytes::new()),
@@ -148,7 +147,6 @@ pub(crate) fn to_stored(entry: Entry) -> (StoredLogId, StoredPayload) {
     (entry.log_id.into(), StoredPayload { kind, bytes })
 }
 
-/// Puts an entry together again.
 pub(crate) fn from_stored((id, payload): (StoredLogId, StoredPayload)) -> io::Result<Entry> {
     let payload = match payload.kind {
         PayloadKind::Blank => EntryPayload::Blank,

@@ -1,4 +1,4 @@
-//! Reads the files of a log.
+//! Replays the segment files when the log is opened.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -11,7 +11,7 @@ use super::record::StoredLogId;
 use super::segments::{LogContents, is_next_index, segment_path};
 use super::wal::WalState;
 
-/// Reads the files of a log into `content`, which is empty. Also returns the files that hold nothing.
+/// Replays all segments into `content`, which must be empty. Also returns the paths of unused segment files.
 pub(super) fn read(dir: &Path, mut content: LogContents) -> io::Result<(LogContents, Vec<PathBuf>)> {
     let (numbers, mut unused, mut last_before_oldest) = (list_segment_numbers(dir)?, Vec::new(), None);
     for (position, number) in numbers.iter().enumerate() {
@@ -19,7 +19,7 @@ pub(super) fn read(dir: &Path, mut content: LogContents) -> io::Result<(LogConte
         let with_path = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let bytes = read_from_disk(&path).map_err(with_path)?;
         let header = SegmentHeader::decode(&bytes[..BLOCK_BYTES.min(bytes.len())]).map_err(with_path)?;
-        // A process that ended while it began a file leaves it without a header, or with the header of an earlier use.
+        // A crash while starting a segment leaves it without a header or, if it was recycled, with a stale one.
         let Some((header, checksum)) = header.filter(|(header, _)| header.number == *number) else {
             if position + 1 == numbers.len() {
                 unused.push(path);
@@ -45,14 +45,14 @@ pub(super) fn read(dir: &Path, mut content: LogContents) -> io::Result<(LogConte
     Ok((content, unused))
 }
 
-/// Reads what the disk holds, not what the page cache holds.
+/// Reads a file from the disk rather than from the page cache.
 ///
-/// A process that ended between a write and its fsync leaves records that a power cut could take back. After an fsync
-/// that failed, the page cache may hold what the disk does not, although the next fsync reports success.
+/// A crash between a write and its fsync leaves records that a power failure could still lose. After a failed fsync,
+/// the page cache may hold data that is not on disk, even though the next fsync succeeds.
 fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     file.sync_data()?;
-    // This is only advice. A file system that ignores it reads the file as it is.
+    // Best effort: a file system that ignores the advice serves the cached pages.
     let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
@@ -79,7 +79,7 @@ fn read_records(content: &mut LogContents, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// The numbers of the files, in order.
+/// Returns the numbers of the segment files, in ascending order.
 fn list_segment_numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir)? {

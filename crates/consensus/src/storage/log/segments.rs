@@ -1,12 +1,11 @@
-//! The log in files that are written in place: entries and votes, one after the other.
+//! A write-ahead log of entries and votes, stored in preallocated segment files.
 //!
-//! With a file that grows, each fsync has to write the length of the file, too. An fsync through the page cache also
-//! takes longer than a write that goes straight to the disk. So a file is longer than what it holds, and
-//! [`super::writer`] writes whole blocks into it. No library for Raft logs that we know does this. That is why this
-//! log is our own.
+//! When a file grows, each fsync must also write its new length. An fsync through the page cache is also slower than a
+//! direct write. Segments are therefore longer than their contents, and [`super::writer`] overwrites whole blocks in
+//! place. No Raft log library that we know of does this, which is why we have our own implementation.
 //!
-//! What a file holds ends at the first record that does not fit the one before it: the checksum of each record goes on
-//! from the last one.
+//! Each record's checksum is chained from the previous one. The contents of a segment end at the first record whose
+//! checksum does not match.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -22,32 +21,30 @@ use super::wal::{DiskRead, StoredEntries, Wal, WalState};
 use super::writer::{SegmentWrite, WalWriter, WriteJob};
 use crate::storage::descriptors;
 
-/// Bytes of payloads that are kept in memory, at most.
+/// Maximum total size of the payloads cached in memory.
 const CACHE_BYTES: usize = 32 << 20;
 
-/// What tests make small.
+/// Size limits of the log. Tests use smaller values.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WalLimits {
-    /// A file is left for the next once it has more.
+    /// A new segment is started once the current one reaches this size.
     pub(super) segment_bytes: u64,
-    /// Entries whose payload is kept in memory, at most.
+    /// Maximum number of entries whose payload is cached in memory.
     pub(super) cached_entries: usize,
-    /// Records that wait for the disk, at most.
+    /// Maximum total size of the records waiting to be written.
     pub(super) unwritten_bytes_max: u64,
 }
 
-/// The file of a number.
 pub(super) fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016}.wal"))
 }
 
-/// Where a record lies.
 #[derive(Debug, Clone, Copy)]
 struct RecordLocation {
     segment: u64,
     offset: u64,
     length: usize,
-    /// The checksum that its own goes on from.
+    /// The checksum of the previous record, which seeds this record's checksum.
     prev_checksum: u32,
 }
 
@@ -55,13 +52,13 @@ struct RecordLocation {
 struct IndexedEntry {
     id: StoredLogId,
     location: RecordLocation,
-    /// How much will have been written once this is.
+    /// The entry can be read from disk once this many bytes have been written.
     end_position: u64,
-    /// None: it has to be read.
+    /// `None` if the payload has been evicted and must be read from disk.
     payload: Option<StoredPayload>,
 }
 
-/// The entries of the log. Those of which the payload is not in memory come first.
+/// An in-memory index of the log's entries. Those with evicted payloads form a prefix.
 #[derive(Debug)]
 struct EntryIndex {
     all: VecDeque<IndexedEntry>,
@@ -75,7 +72,7 @@ impl EntryIndex {
         self.all.front().map(|entry| entry.id.index())
     }
 
-    /// Those with these indexes, up to `bytes_max` of records but at least one.
+    /// Returns the entries in `from..to`, limited to `bytes_max` of records but at least one.
     fn range(&self, from: u64, to: u64, bytes_max: usize) -> impl Iterator<Item = &IndexedEntry> {
         let skip = from.saturating_sub(self.first_index().unwrap_or(0));
         let mut bytes = 0_usize;
@@ -87,8 +84,8 @@ impl EntryIndex {
         })
     }
 
-    /// Adds an entry. If there are too many payloads in memory, it forgets the oldest ones that `written` says can be
-    /// read from the files.
+    /// Appends an entry. If the cache is over its limits, evicts the oldest payloads that are already on disk according
+    /// to `written`.
     fn push(&mut self, id: StoredLogId, payload: StoredPayload, location: RecordLocation, end: u64, written: u64) {
         self.cached_bytes += payload.len();
         self.all.push_back(IndexedEntry { id, location, end_position: end, payload: Some(payload) });
@@ -102,7 +99,7 @@ impl EntryIndex {
         }
     }
 
-    /// Removes those after this one, or all.
+    /// Removes all entries after `last`, or all entries if it is `None`.
     fn truncate_after(&mut self, last: Option<StoredLogId>) {
         let next = last.map_or(0, |last| last.index() + 1);
         while self.all.back().is_some_and(|entry| entry.id.index() >= next) {
@@ -123,22 +120,22 @@ impl EntryIndex {
     }
 }
 
-/// A file that holds something.
+/// A segment file that is in use.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Segment {
     pub(super) number: u64,
-    /// The greatest index of its entries, of those that were cut back too.
+    /// The highest entry index in this segment, including truncated entries.
     last: Option<u64>,
 }
 
-/// What the files hold.
+/// The in-memory view of all segments.
 #[derive(Debug)]
 pub(super) struct LogContents {
     pub(super) state: WalState,
     entries: EntryIndex,
-    /// From the oldest on.
+    /// Oldest first.
     pub(super) segments: VecDeque<Segment>,
-    /// Where the records of the last one end.
+    /// The offset at which the records of the last segment end.
     pub(super) offset: u64,
     /// The checksum of the last record.
     pub(super) checksum: u32,
@@ -151,14 +148,14 @@ impl LogContents {
         Self { state: WalState::default(), entries, segments: VecDeque::new(), offset: 0, checksum: 0 }
     }
 
-    /// Goes on in another file, whose header has this checksum.
+    /// Starts a new segment, whose header has the given checksum.
     pub(super) fn start_segment(&mut self, number: u64, checksum: u32) {
         self.segments.push_back(Segment { number, last: None });
         (self.offset, self.checksum) = (BLOCK_BYTES as u64, checksum);
     }
 
-    /// Takes in the next record. It can be read from the files once `end` bytes are written. `written` bytes are
-    /// written now.
+    /// Applies the next record. `end` is the write position after the record, and `written` is the position that the
+    /// writer has reached.
     pub(super) fn apply_record(&mut self, record: Record, length: usize, checksum: u32, end: u64, written: u64) {
         let segment = self.segments.back_mut().expect("records lie in a file");
         let location =
@@ -186,7 +183,7 @@ impl LogContents {
         }
     }
 
-    /// Whether all entries are there that were not purged, when the oldest file began after this one.
+    /// Returns whether all unpurged entries are present. `before` is the last entry that precedes the oldest segment.
     pub(super) fn is_complete(&self, before: Option<StoredLogId>) -> bool {
         match self.state.purged {
             None => before.is_none(),
@@ -198,23 +195,23 @@ impl LogContents {
     }
 }
 
-/// The log in files, as described above.
+/// A write-ahead log stored in segment files.
 pub(super) struct SegmentedWal {
     dir: PathBuf,
     segment_bytes: u64,
     content: LogContents,
-    /// Bytes of all records since this was opened.
+    /// Total size of the records appended since the log was opened.
     appended_bytes: u64,
     unwritten_bytes_max: u64,
-    /// What the next sync writes.
+    /// Data to be written by the next sync.
     pending: Vec<SegmentWrite>,
-    /// Files that it frees.
+    /// Segments to be freed by the next sync.
     freed: Vec<u64>,
     writer: WalWriter,
 }
 
 impl SegmentedWal {
-    /// Reads the log in this folder, or begins one. The data folder is this process's alone.
+    /// Opens the log in `dir`, or creates one. The caller must have locked the data directory.
     pub(super) fn open(dir: &Path, limits: WalLimits) -> io::Result<Self> {
         let (content, unused) = replay::read(dir, LogContents::new(limits.cached_entries))?;
         let writer = WalWriter::start(dir, unused, limits.segment_bytes)?;
@@ -228,7 +225,7 @@ impl SegmentedWal {
             freed: Vec::new(),
             writer,
         };
-        // A new file, because nothing may be written after what a crash left.
+        // Always start a new segment, because nothing may be appended after a torn write from a crash.
         log.start_segment();
         Ok(log)
     }
@@ -259,7 +256,7 @@ impl SegmentedWal {
     }
 }
 
-/// Reads the entry that lies there. `open` is the file of the one before it.
+/// Reads an entry's payload from disk. `open` caches the open segment file between calls.
 fn read_entry(
     dir: &Path,
     entry: StoredLogId,
@@ -279,7 +276,7 @@ fn read_entry(
     }
 }
 
-/// Whether this index comes next. A log may begin anywhere.
+/// Returns whether `index` directly follows `last`. An empty log may start at any index.
 pub(super) fn is_next_index(last: Option<StoredLogId>, index: u64) -> bool {
     last.is_none_or(|last| last.index() + 1 == index)
 }
@@ -303,7 +300,7 @@ impl Wal for SegmentedWal {
 
     fn prepare_disk_read(&self, from: u64, to: u64, bytes_max: usize) -> Option<DiskRead> {
         let mut entries = self.content.entries.range(from, to, bytes_max).peekable();
-        // Those that are not in memory come first.
+        // Evicted entries form a prefix, so the whole range is cached if its first entry is.
         if entries.peek()?.payload.is_some() {
             return None;
         }
@@ -321,8 +318,8 @@ impl Wal for SegmentedWal {
         segments.iter().take(segments.len().saturating_sub(cached)).filter_map(|segment| segment.last).max()
     }
 
-    /// Fails if the disk is too far behind. A leader with such a disk goes on leading, because the others commit
-    /// without it. Without this bound it would run out of memory.
+    /// Fails if too much data is waiting to be written. A leader with a stalled disk keeps its leadership, because the
+    /// followers can commit without it, so it would otherwise run out of memory.
     fn append(&mut self, entries: &mut dyn Iterator<Item = (StoredLogId, StoredPayload)>) -> io::Result<()> {
         let unwritten = self.appended_bytes - self.writer.written_bytes();
         if unwritten > self.unwritten_bytes_max {

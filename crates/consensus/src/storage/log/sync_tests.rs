@@ -1,4 +1,5 @@
-//! What is told while the disk has not answered yet: the test says when it does, and what.
+//! Tests of what is acknowledged while a sync is in progress. Each test controls when syncs complete, and their
+//! results.
 
 use std::future::Future as _;
 use std::io;
@@ -22,10 +23,10 @@ use super::{
 use crate::storage::{Backend, Storage};
 use crate::types::{Entry, LeaderId, LogId, Term, TypeConfig, Vote};
 
-/// The syncs that were begun and not answered.
+/// Syncs that have been started but not completed.
 type PendingSyncs = Arc<Mutex<Vec<SyncCompletion>>>;
 
-/// Files whose log is synced when the test says so.
+/// A file backend whose log syncs are completed manually.
 struct ManualSyncBackend {
     files: Storage,
     pending_syncs: PendingSyncs,
@@ -98,7 +99,7 @@ fn open(dir: &Path) -> (LogStore, PendingSyncs) {
     (LogStore::open(dir, &Storage::new(Arc::new(disk))).unwrap(), pending_syncs)
 }
 
-/// The one sync that is under way.
+/// Takes the pending sync, asserting that there is exactly one.
 fn take_pending_sync(pending_syncs: &PendingSyncs) -> SyncCompletion {
     let mut pending_syncs = pending_syncs.lock();
     assert_eq!(pending_syncs.len(), 1, "one sync at a time");
@@ -123,7 +124,7 @@ async fn append_is_acknowledged_only_after_sync() {
     let mut context = Context::from_waker(Waker::noop());
     let sync = take_pending_sync(&pending_syncs);
     assert!(flushed.as_mut().poll(&mut context).is_pending(), "acknowledged before its sync was done");
-    // What comes while a sync is under way is not in it.
+    // An append during a sync is not covered by that sync.
     let (done, later) = TypeConfig::oneshot();
     log.append([entry(1)], IOFlushed::signal(done)).await.unwrap();
     let mut later = pin!(later);
@@ -146,7 +147,7 @@ async fn save_vote_completes_only_after_sync() {
     }
 }
 
-/// The kernel tells of a failed write once, and drops the pages: what the disk says to the next sync means nothing.
+/// The kernel reports a failed write only once and drops the pages, so a later successful fsync proves nothing.
 #[tokio::test]
 async fn failed_fsync_fails_all_later_appends() {
     let dir = TempDir::new().unwrap();
@@ -164,8 +165,8 @@ async fn failed_fsync_fails_all_later_appends() {
     }
 }
 
-/// What a former leader left may be of a later term than the snapshot that corrects it. A node that ended between the
-/// two must not refuse its log as damaged.
+/// A former leader's entries may have a higher term than the snapshot that replaces them. A crash between the purge and
+/// the marker update must not make the log look corrupt.
 #[tokio::test]
 async fn purge_to_earlier_term_lowers_marker_before_sync() {
     let dir = TempDir::new().unwrap();

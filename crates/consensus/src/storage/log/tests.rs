@@ -1,4 +1,4 @@
-//! What the log store does with damage and after a crash.
+//! Tests of how the log store handles corruption and crashes.
 
 use std::fs;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -37,7 +37,7 @@ async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = u64> + Sen
     flushed.await.unwrap().unwrap();
 }
 
-/// A log of a hundred entries with a vote, closed as a kill leaves it.
+/// Writes a vote and 100 entries, and drops the log without closing it, as if the process had been killed.
 async fn fill(dir: &Path) {
     let mut log = open(dir).unwrap();
     log.save_vote(&Vote { leader_id: LEADER, committed: true }).await.unwrap();
@@ -58,15 +58,15 @@ async fn acknowledged_entries_and_vote_survive_reopen() {
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote { leader_id: LEADER, committed: true }));
 }
 
-/// A process can be killed after it made the folder of its log, and before it marked the format. It has to start again.
-/// The failpoint `log::create::after` ends a process there.
+/// A process that is killed after creating the log directory but before writing the format file must be able to
+/// restart. The failpoint `log::create::after` kills a process at that point.
 #[tokio::test]
 async fn partly_created_log_directory_is_reinitialized() {
     let dir = TempDir::new().unwrap();
     fs::create_dir(dir.path().join("wal")).unwrap();
     fill(dir.path()).await;
     drop(open(dir.path()).unwrap());
-    // One that was used is not new, whatever is missing.
+    // A log that has been used is never treated as new, whichever files are missing.
     fs::remove_file(dir.path().join("format")).unwrap();
     assert!(open(dir.path()).is_err());
     fs::remove_dir_all(dir.path().join("wal")).unwrap();
@@ -104,13 +104,13 @@ async fn log_purged_past_its_end_reopens() {
     assert_eq!((log.purged().unwrap().index, log.last().unwrap().index), (150, 150));
 }
 
-/// A record that is damaged looks like the end of the log.
+/// A corrupt record looks like the end of the log.
 #[tokio::test]
 async fn flipped_byte_never_silently_loses_acknowledged_entries() {
     let dir = filled_log_dir().await;
     let segment = newest_file(dir.path());
     let original = fs::read(&segment).unwrap();
-    // Every byte of a few records in the middle, headers and lengths among them.
+    // Corrupt each byte of a few records in the middle, including their checksums and lengths.
     let middle = content_bytes(&original) / 2;
     for at in middle..middle + 600 {
         let mut corrupt = original.clone();
@@ -126,7 +126,7 @@ async fn flipped_byte_never_silently_loses_acknowledged_entries() {
                 assert_eq!(entries, (0..100).map(entry).collect::<Vec<_>>(), "byte {at} was flipped unnoticed");
             }
         }
-        // Opening may have cut the file; each round begins with the healthy one.
+        // Opening may have modified the file, so restore it for the next iteration.
         fs::write(&segment, &original).unwrap();
     }
 }
@@ -143,7 +143,7 @@ async fn missing_acknowledged_tail_is_rejected() {
     assert!(error.contains("it will rejoin"), "{error}");
 }
 
-/// The file system refuses to open it, as it does for want of permission.
+/// A symlink loop makes opening the file fail, as missing permissions would.
 #[tokio::test]
 async fn unreadable_segment_is_reported_as_io_error_with_path() {
     let dir = filled_log_dir().await;
@@ -161,7 +161,7 @@ async fn unacknowledged_torn_record_is_dropped() {
     let segment = newest_file(dir.path());
     let bytes = fs::read(&segment).unwrap();
     let end = content_bytes(&bytes);
-    // The first half of a record, as a kill in the middle of a write leaves it.
+    // Write half a record, as a kill during a write would.
     let mut file = fs::File::options().write(true).open(&segment).unwrap();
     file.seek(SeekFrom::Start(end as u64)).unwrap();
     let start = end - 250;
@@ -169,7 +169,7 @@ async fn unacknowledged_torn_record_is_dropped() {
     drop(file);
     let mut log = open(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap().len(), 100);
-    // What comes next is found again, whatever lies behind the torn one.
+    // Entries appended after the torn record survive a reopen.
     append(&mut log, 100..120).await;
     drop(log);
     let mut log = open(dir.path()).unwrap();
@@ -198,7 +198,7 @@ async fn unknown_format_version_is_rejected() {
     assert!(error.contains("99") && error.contains("format"), "{error}");
 }
 
-/// Opened all the same, such a log would panic at its first read.
+/// If such a log were accepted, its first read would panic.
 #[tokio::test]
 async fn log_ending_before_purge_point_is_rejected() {
     let dir = TempDir::new().unwrap();
@@ -219,8 +219,8 @@ async fn reversed_range_reads_no_entries() {
     assert_eq!(log.read(7, 3, usize::MAX).unwrap(), []);
 }
 
-/// If old files were removed at once, the disk would be told of every block that they leave, and each sync would wait
-/// for that.
+/// Deleting old segments immediately would make the file system discard each of their blocks, which would delay every
+/// sync.
 #[tokio::test]
 async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
     let dir = TempDir::new().unwrap();
@@ -235,7 +235,7 @@ async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
         assert_eq!(log.try_get_log_entries(0..u64::MAX).await.unwrap(), all);
         log.purge_through(all[199].log_id).await.unwrap();
         log.close().await.unwrap();
-        // Up to eight wait to be used again; what is more goes while nothing is written.
+        // Up to eight spare segments are kept for reuse. The rest are removed while the log is idle.
         let cleaned_up = async {
             while files() > 10 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -250,13 +250,14 @@ async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
     }
 }
 
-/// The others commit without a leader whose disk hangs. That leader must not go on and keep all of its log in memory.
+/// Followers can commit without a leader whose disk has stalled. That leader must not buffer an unbounded log in
+/// memory.
 #[test]
 fn append_fails_when_unwritten_bytes_exceed_limit() {
     let dir = TempDir::new().unwrap();
     let sizes = WalLimits { segment_bytes: 16 << 20, cached_entries: 10, unwritten_bytes_max: 1_000 };
     let mut log = wal::open_with(dir.path(), sizes).unwrap();
-    // There is no sync, so nothing is written.
+    // Without a sync, nothing is written.
     let mut append = |index| log.append(&mut std::iter::once(to_stored(entry(index))));
     (0..4).for_each(|index| append(index).unwrap());
     let error = (4..10).find_map(|index| append(index).err()).expect("there is a bound");
@@ -281,7 +282,7 @@ async fn log_with_missing_segment_is_rejected() {
         assert!(error.contains("it will rejoin"), "{error}");
         fs::write(&file, content).unwrap();
     }
-    // So it is when the process ended while it began another file.
+    // A missing segment is also detected after a crash while starting a new one.
     fs::write(dir.path().join("wal").join("0000000000000099.wal"), []).unwrap();
     drop(LogStore::open(dir.path(), &storage).unwrap());
     fs::remove_file(dir.path().join("wal").join("0000000000000001.wal")).unwrap();

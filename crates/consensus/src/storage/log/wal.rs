@@ -1,4 +1,4 @@
-//! What the log store writes to: files, or what a simulation puts in their place.
+//! The write-ahead log interface, implemented by segment files and by simulations.
 
 use std::io;
 use std::path::Path;
@@ -10,14 +10,14 @@ use super::segments::{SegmentedWal, WalLimits};
 const DEFAULT_LIMITS: WalLimits =
     WalLimits { segment_bytes: 16 << 20, cached_entries: 20_000, unwritten_bytes_max: 256 << 20 };
 
-/// What a log holds, written and perhaps not yet synced.
+/// The state of a log, including writes that have not been synced yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WalState {
-    /// The last entry, or what was purged last.
+    /// The last entry, or the last purged entry if none remains.
     pub last: Option<StoredLogId>,
-    /// The last entry that was purged.
+    /// The last purged entry.
     pub purged: Option<StoredLogId>,
-    /// The last entry that was noted as committed.
+    /// The last entry recorded as committed.
     pub committed: Option<StoredLogId>,
     /// The last vote.
     pub vote: Option<StoredVote>,
@@ -26,48 +26,49 @@ pub struct WalState {
 /// Entries with their encoded payloads.
 pub(super) type StoredEntries = Vec<(StoredLogId, StoredPayload)>;
 
-/// Reads entries from a disk.
+/// A deferred, blocking read of entries from disk.
 pub(super) type DiskRead = Box<dyn FnOnce() -> io::Result<StoredEntries> + Send>;
 
-/// A write-ahead log of entries and votes. What was written is readable at once. It is durable, in the order in which
-/// it was written, once a later [`Wal::sync`] was reported.
+/// A write-ahead log of entries and votes. Writes are readable immediately. They become durable in order, and are
+/// guaranteed to be durable once a subsequent [`Wal::sync`] has completed.
 pub trait Wal: Send + 'static {
-    /// What it holds.
+    /// Returns the current state of the log.
     fn state(&self) -> WalState;
-    /// The entries with indexes `from..to`, up to `bytes_max` of payload but at least one.
+    /// Returns the entries in `from..to`, limited to `bytes_max` but at least one.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<StoredEntries>;
-    /// As [`Wal::read`], for entries that have to be read from a disk. None if they are in memory. The log may go on
-    /// before the result is called. If it purges the entries meanwhile, the result may be an error.
+    /// Like [`Wal::read`], but returns a closure that reads the entries from disk, or `None` if they are in memory. The
+    /// log may be modified before the closure runs. If the entries are purged in the meantime, the closure may fail.
     fn prepare_disk_read(&self, from: u64, to: u64, bytes_max: usize) -> Option<DiskRead> {
         let _in_memory = (from, to, bytes_max);
         None
     }
-    /// The last entry that would have to go so that the others take no more than about `bytes` of the disk. None if
-    /// they already take no more.
+    /// Returns the index to purge through so that the log uses at most about `bytes` on disk, or `None` if it is
+    /// already small enough.
     fn purge_point_for_size(&self, bytes: u64) -> Option<u64> {
         let _in_memory = bytes;
         None
     }
-    /// Adds entries that follow the last one.
+    /// Appends entries, which must directly follow the last one.
     fn append(&mut self, entries: &mut dyn Iterator<Item = (StoredLogId, StoredPayload)>) -> io::Result<()>;
-    /// Removes the entries from this index on.
+    /// Removes all entries from the index `from` onward.
     fn truncate(&mut self, from: u64) -> io::Result<()>;
-    /// Removes the entries through this one, which may lie beyond the last.
+    /// Removes all entries up to and including `through`, which may be beyond the last entry.
     fn purge(&mut self, through: StoredLogId) -> io::Result<()>;
-    /// Notes a vote.
+    /// Records a vote.
     fn save_vote(&mut self, vote: StoredVote) -> io::Result<()>;
-    /// Notes that the entries through this one are committed.
+    /// Records that all entries up to and including `through` are committed.
     fn commit(&mut self, through: StoredLogId) -> io::Result<()>;
-    /// Begins to make durable what was written so far, and reports to `done`. The caller has one under way at a time.
+    /// Starts making all previous writes durable, and reports the result to `done`. The caller runs at most one sync at
+    /// a time.
     fn sync(&mut self, done: SyncCompletion) -> io::Result<()>;
 }
 
-/// Opens the real one, or makes an empty one.
+/// Opens the file-based log in `dir`, or creates an empty one.
 pub(crate) fn open(dir: &Path) -> io::Result<Box<dyn Wal>> {
     open_with(dir, DEFAULT_LIMITS)
 }
 
-/// The same, with other sizes.
+/// Like `open`, but with custom limits.
 pub(super) fn open_with(dir: &Path, limits: WalLimits) -> io::Result<Box<dyn Wal>> {
     Ok(Box::new(SegmentedWal::open(dir, limits)?))
 }

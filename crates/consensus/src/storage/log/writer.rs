@@ -1,8 +1,9 @@
 //! The thread that writes the log.
 //!
-//! A write goes past the page cache, into blocks that the file already has, and is durable when it returns. That takes
-//! one request to the disk and one flush. An fsync of a file that grew takes two requests and a flush. If a file system
-//! has no direct writes, or may not make them durable ([`super::file_system`]), an fsync follows each write.
+//! Writes bypass the page cache, overwrite preallocated blocks, and are durable when they return. This costs one disk
+//! request and one flush, whereas an fsync of a file that has grown costs two requests and a flush. If the file system
+//! does not support direct writes, or may not make them durable ([`super::file_system`]), each write is followed by an
+//! fsync.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -26,35 +27,35 @@ use super::format::BLOCK_BYTES;
 use super::segments::segment_path;
 use crate::storage::descriptors::retry_while_exhausted;
 
-/// A file grows by so much at a time, at most.
+/// Maximum number of bytes to preallocate at a time.
 const GROWTH_BYTES_MAX: u64 = 256 << 10;
-/// Files that were freed and are kept for new ones, at most, once the log is quiet.
+/// Maximum number of freed segments kept for reuse. Any excess is removed while the log is idle.
 const SPARE_SEGMENTS_MAX: usize = 8;
-/// The log is quiet when nothing was to be written for so long.
+/// The log counts as idle after this long without a write.
 const IDLE_DELAY: Duration = Duration::from_millis(20);
-/// Memory that is kept for the next write, at most.
+/// Maximum buffer capacity that is retained between writes.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
-/// What goes to one file.
+/// Bytes to append to one segment.
 #[derive(Debug)]
 pub(super) struct SegmentWrite {
     pub(super) segment: u64,
-    /// The bytes are the first of the file.
+    /// Whether these are the first bytes of the segment.
     pub(super) starts_segment: bool,
     pub(super) bytes: Vec<u8>,
 }
 
-/// What one sync writes.
+/// The work for one sync.
 pub(super) struct WriteJob {
     pub(super) writes: Vec<SegmentWrite>,
-    /// Files that are not needed once the parts are durable.
+    /// Segments that become obsolete once the writes are durable.
     pub(super) freed: Vec<u64>,
-    /// Bytes of all records up to here.
+    /// Total size of all records up to and including this job.
     pub(super) end_position: u64,
     pub(super) done: SyncCompletion,
 }
 
-/// A handle on the thread. Dropped, it waits for what was begun.
+/// Handle to the writer thread. Dropping it waits for the submitted jobs to finish.
 pub(super) struct WalWriter {
     jobs: Option<Sender<WriteJob>>,
     written_bytes: Arc<AtomicU64>,
@@ -62,7 +63,8 @@ pub(super) struct WalWriter {
 }
 
 impl WalWriter {
-    /// `unused` are files that hold nothing. New ones will have about `segment_bytes`.
+    /// Starts the thread. `unused` lists leftover segment files to delete, and `segment_bytes` is the approximate size
+    /// of a segment.
     pub(super) fn start(dir: &Path, unused: Vec<PathBuf>, segment_bytes: u64) -> io::Result<Self> {
         let (jobs, receive) = mpsc::channel();
         let written_bytes = Arc::new(AtomicU64::new(0));
@@ -78,7 +80,7 @@ impl WalWriter {
         jobs.send(job).map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
-    /// How much of what was recorded can be read from the files.
+    /// Returns how many of the appended bytes can be read from disk.
     pub(super) fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Acquire)
     }
@@ -93,8 +95,8 @@ impl Drop for WalWriter {
     }
 }
 
-/// The next job. While there is none, files that are too many are removed, one at a time: a sync that comes meanwhile
-/// waits for one removal at most.
+/// Waits for the next job. While idle, removes excess spare segments one at a time, so that a sync is delayed by at
+/// most one removal.
 fn next_job(files: &mut SegmentFiles, jobs: &Receiver<WriteJob>) -> Option<WriteJob> {
     while files.has_excess_spares() {
         match jobs.recv_timeout(IDLE_DELAY) {
@@ -108,7 +110,7 @@ fn next_job(files: &mut SegmentFiles, jobs: &Receiver<WriteJob>) -> Option<Write
 
 fn run(mut files: SegmentFiles, jobs: &Receiver<WriteJob>, written: &AtomicU64) {
     while let Some(job) = next_job(&mut files, jobs) {
-        // Left out, the records are written and reported as synced.
+        // If the failpoint skips the sync, the records are still written and reported as durable.
         let durably = failpoint!("log::sync::before", step);
         let result = durably.and_then(|durably| job.writes.iter().try_for_each(|part| files.write(part, durably)));
         let failed = result.is_err();
@@ -117,23 +119,23 @@ fn run(mut files: SegmentFiles, jobs: &Receiver<WriteJob>, written: &AtomicU64) 
         }
         job.done.report(result);
         if failed {
-            // It is not known what the file holds now, so nothing may follow. Later syncs hear that the writer has
-            // stopped.
+            // The contents of the file are now unknown, so nothing more may be written. Later syncs fail because the
+            // writer has stopped.
             return;
         }
         files.recycle(job.freed);
     }
 }
 
-/// The file that is written.
+/// The segment that is being written.
 struct OpenSegment {
     number: u64,
     file: File,
-    /// Where the bytes end that were written.
+    /// The offset at which the written data ends.
     end: u64,
-    /// Those of them that fill no whole block.
+    /// The data in the last, partial block.
     tail: Vec<u8>,
-    /// Length of the file.
+    /// Length of the file, including preallocated space.
     length: u64,
 }
 
@@ -141,14 +143,14 @@ struct SegmentFiles {
     dir: PathBuf,
     growth_bytes: u64,
     unused: Vec<PathBuf>,
-    /// In order of their numbers.
+    /// Segments available for reuse, in ascending order.
     spares: VecDeque<u64>,
-    /// One could not be removed: the others have to wait.
+    /// Whether removing the oldest spare failed, which blocks the removal of later ones.
     removal_failed: bool,
-    /// The last removal may not outlast a power cut yet.
+    /// Whether the last removal might not survive a power failure yet.
     has_unsynced_removal: bool,
     open: Option<OpenSegment>,
-    /// Direct writes are durable here, for all that is known.
+    /// Whether to use direct writes, which requires that they are durable on this file system.
     direct: bool,
     buffer: Vec<u8>,
 }
@@ -175,10 +177,10 @@ impl SegmentFiles {
         let mut open = self.open.take().filter(|open| open.number == part.segment).expect("a file is begun first");
         let start = open.end - open.tail.len() as u64;
         let end = open.end + part.bytes.len() as u64;
-        // To where the file is long enough already, or is then.
+        // Pad the write to a block boundary.
         let mut to = end.next_multiple_of(BLOCK_BYTES as u64);
         if to > open.length && !part.starts_segment {
-            // Doubled, until it has some size: most nodes write little.
+            // Preallocate by doubling the file, up to a maximum step, because most nodes write little.
             to = (end + open.length.min(self.growth_bytes)).next_multiple_of(BLOCK_BYTES as u64);
         }
         let length = usize::try_from(to - start).map_err(io::Error::other)?;
@@ -202,7 +204,7 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Writes what the buffer holds from `skip` on.
+    /// Writes the buffer, excluding its alignment padding, at the file offset `start`.
     fn write_blocks(&mut self, open: &mut OpenSegment, padding: usize, start: u64, durably: bool) -> io::Result<()> {
         if !durably {
             return File::options()
@@ -234,14 +236,14 @@ impl SegmentFiles {
         open.file.sync_data()
     }
 
-    /// Opens a new file, or one that was freed.
+    /// Opens a new segment, reusing a spare file if there is one.
     fn open_segment(&mut self, number: u64) -> io::Result<()> {
         for path in self.unused.drain(..) {
             std::fs::remove_file(path)?;
         }
         let path = segment_path(&self.dir, number);
         if let Some(oldest) = self.spares.pop_front() {
-            // Those that are left follow each other.
+            // Sync the last removal first, so that the remaining segment numbers stay contiguous after a power failure.
             retry_while_exhausted(|| self.sync_removal())?;
             std::fs::rename(segment_path(&self.dir, oldest), &path)?;
         }
@@ -256,7 +258,7 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Keeps files for new ones.
+    /// Keeps the freed segments for reuse.
     fn recycle(&mut self, freed: Vec<u64>) {
         self.removal_failed &= freed.is_empty();
         self.spares.extend(freed);
@@ -266,12 +268,12 @@ impl SegmentFiles {
         self.spares.len() > SPARE_SEGMENTS_MAX && !self.removal_failed
     }
 
-    /// Removes the oldest file that is not needed. The folder is synced before the next file goes. So the files that
-    /// are left follow each other even after a power cut.
+    /// Removes the oldest spare segment. The directory is synced between removals, so that the remaining segment
+    /// numbers stay contiguous after a power failure.
     fn remove_oldest_spare(&mut self) {
         let Some(oldest) = self.spares.front() else { return };
         let path = segment_path(&self.dir, *oldest);
-        // This does not wait for a free descriptor, because entries and votes wait behind it.
+        // Do not wait for a free file descriptor here, because that would block entries and votes.
         let removed = self.sync_removal().and_then(|()| removal::remove(&path));
         if removed.is_ok() {
             self.spares.pop_front();
@@ -298,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    /// The same parts, into a file with direct writes and into one without.
+    /// Performs the same writes with and without direct I/O.
     #[test]
     fn direct_and_buffered_writes_produce_identical_files() {
         let written = |direct: bool, durably: bool| {

@@ -1,4 +1,4 @@
-//! A clock that tests set while it runs.
+//! A clock whose rate and offset can be changed at run time, for tests.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -9,14 +9,12 @@ use parking_lot::Mutex;
 
 use super::{SystemTimeSource, TimeSource};
 
-/// Half as fast again is far beyond any clock, and twice as slow too.
+/// A rate error of ±50 %, far beyond that of any real clock.
 const RATE_PPM_MAX: i64 = 500_000;
 /// Ten years.
 const WALL_OFFSET_S_MAX: i64 = 315_360_000;
-/// Between two looks at the file.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How a clock goes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct ClockSkew {
     rate_ppm: i64,
@@ -36,7 +34,8 @@ impl ClockSkew {
     }
 }
 
-/// What the clock showed at a moment, and how it goes from there: it never goes back.
+/// The clock's reading at the last change of skew. Later readings are computed from it, so the clock never goes
+/// backward.
 #[derive(Debug)]
 struct SkewAnchor {
     real_time: Duration,
@@ -52,7 +51,7 @@ impl SkewAnchor {
     }
 }
 
-/// See [`Clock::steered`](super::Clock::steered).
+/// See [`Clock::from_control_file`](super::Clock::from_control_file).
 pub(super) struct SkewedTime {
     anchor: Mutex<SkewAnchor>,
 }
@@ -73,10 +72,10 @@ impl SkewedTime {
         Ok(time)
     }
 
-    /// Follows the file until the clock is dropped.
+    /// Polls the file until the clock is dropped.
     fn poll_file(time: &Weak<Self>, file: &Path) {
         while let Some(time) = time.upgrade() {
-            // A file that is being written is looked at again soon.
+            // Ignore errors: the file may be partially written, and is polled again shortly.
             if let Ok(Some(skew)) = ClockSkew::read(file) {
                 time.set_skew(skew, SystemTimeSource.monotonic());
             }
@@ -88,7 +87,7 @@ impl SkewedTime {
     fn set_skew(&self, skew: ClockSkew, real_time: Duration) {
         let mut anchor = self.anchor.lock();
         if anchor.skew != skew {
-            // What was shown stays shown; the new rate counts from here.
+            // Keep the current reading, and apply the new rate from this point.
             *anchor = SkewAnchor { reading: anchor.monotonic(real_time), real_time, skew };
         }
     }
@@ -97,7 +96,8 @@ impl SkewedTime {
 impl TimeSource for SkewedTime {
     fn monotonic(&self) -> Duration {
         let anchor = self.anchor.lock();
-        // Read under the lock: a change in between would make it go back.
+        // Read the system clock under the lock. A concurrent change of skew could otherwise make the result go
+        // backward.
         anchor.monotonic(SystemTimeSource.monotonic())
     }
 

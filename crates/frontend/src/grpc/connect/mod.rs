@@ -1,14 +1,14 @@
-//! The bidirectional stream `Connect`: operations come in, and answers go out as they finish, many in a message.
+//! The bidirectional `Connect` stream. Clients send operations, and responses are batched and sent in completion order.
 //!
-//! One task serves one stream ([`stream`]). It goes on with its operations while the client does not read, so it is not
-//! the response body itself.
+//! Each stream is served by its own task ([`stream`]), not by the response body, so that operations make progress while
+//! the client is not reading.
 //!
-//! What bounds a stream:
+//! Limits per stream:
 //!
-//! - **Short operations and unsent answers**: beyond their bound, the stream is not read.
-//! - **Waiting acquires** are counted apart, and refused beyond their bound. So renewals still get through.
-//! - **Long answers** that the client does not read: beyond their bound, an error takes their place ([`answers`]).
-//! - **Watches** have a few unsent messages in all, behind the answers ([`watches`]).
+//! - **Short operations and unsent responses**: at the limit, the task stops reading the stream.
+//! - **Waiting acquires** are counted separately and rejected at their limit, so that renewals still get through.
+//! - **Large unread responses** are replaced by errors at their limit ([`response_queue`]).
+//! - **Watches** share a small buffer of unsent messages, which are sent after the responses ([`watches`]).
 
 mod operations;
 mod response_queue;
@@ -30,13 +30,13 @@ use crate::accept::call_limits::CallPermit;
 use crate::auth::ClientContext;
 use crate::calls::CallHandler;
 
-/// Messages between the task and the connection.
+/// Capacity of the channel from the stream task to the connection.
 const QUEUED_MESSAGES_MAX: usize = 1;
 
-/// What goes back to the client.
 pub(crate) type ResponseStream = ReceiverStream<Result<v1::ConnectResponse, Status>>;
 
-/// Serves one stream until it ends, breaks, or `stop`. The permit is free again after that.
+/// Spawns a task that serves one stream until it ends, fails, or `stop` is canceled. The task holds the permit until
+/// then.
 pub(crate) fn serve_stream<R>(
     calls: Arc<CallHandler>,
     requests: R,

@@ -1,4 +1,4 @@
-//! Operations of a stream that take more than one command and its outcome.
+//! Stream operations that need more than submitting a single command and returning its outcome.
 
 use leasehold_proto::v1::answer::Answer as Body;
 use leasehold_proto::v1::operation::Operation as Request;
@@ -8,10 +8,9 @@ use crate::auth::ClientContext;
 use crate::calls::{self, CallHandler, CallTimer, CallTiming, GuardedResponse};
 use crate::error::CallError;
 
-/// The answer to a renewal of more leases counts as long.
+/// The response to a renewal of more leases than this counts as large.
 const SMALL_RENEWAL_LEASES_MAX: usize = 16;
 
-/// The name under which an operation is counted.
 pub(super) fn metric_label(request: &Request) -> &'static str {
     match request {
         Request::Acquire(message) => calls::acquire_call_label(message),
@@ -31,7 +30,7 @@ pub(super) fn metric_label(request: &Request) -> &'static str {
     }
 }
 
-/// Carries out any operation but acquires, releases and watches.
+/// Executes any operation other than an acquire, a release or a watch.
 pub(super) async fn execute(
     calls: &CallHandler,
     id: u64,
@@ -76,7 +75,7 @@ async fn dispatch(
     })
 }
 
-/// The answer to an acquire.
+/// Records the result of an acquire and builds its response.
 pub(super) fn finish_acquire(
     id: u64,
     call: CallTimer,
@@ -87,7 +86,7 @@ pub(super) fn finish_acquire(
         Ok(acquired) => call.finish_with_label(acquired.result_label()),
         Err(error) => call.fail(caller, error),
     }
-    // A refusal lists holders, or a cycle of waits.
+    // A denial lists the holders or a deadlock cycle.
     let may_be_large = acquired.as_ref().is_ok_and(GuardedResponse::is_denied);
     let pending = PendingResponse::new(
         id,

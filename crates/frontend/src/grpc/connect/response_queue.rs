@@ -1,4 +1,4 @@
-//! Answers that were not sent yet, and what they may take in memory.
+//! The queue of unsent responses, and the limits on its memory use.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,22 +13,23 @@ use prost::Message;
 use crate::calls::{CallHandler, CancelGuard};
 use crate::error::{CallError, status};
 
-/// A stream may have so many bytes of long answers unread, even when those of the whole node are at their bound. A
-/// client that reads does not pay for others that do not.
+/// Bytes of large responses that a stream may buffer even when the node-wide limit is reached, so that slow readers do
+/// not penalize other clients.
 const FAIR_SHARE_BYTES: usize = 64 << 10;
 
-/// The answer to a finished operation. Until it is sent, dropping it gives up what was acquired.
+/// The response to a finished operation. Dropping it before it is sent releases any locks that were acquired.
 pub(super) struct PendingResponse {
     pub(super) answer: v1::Answer,
     pub(super) guard: Option<CancelGuard>,
-    /// Its id belongs to another operation, which is still unanswered.
+    /// Whether the id belongs to another operation that is still in flight.
     pub(super) has_duplicate_id: bool,
-    /// What a long answer takes in memory. 0: the answer is short, or tells of a grant, and has to be sent.
+    /// Estimated memory use of a large response. Zero for responses that must always be sent, namely small ones and
+    /// grants.
     accounted_bytes: usize,
 }
 
 impl PendingResponse {
-    /// A short answer, or an error.
+    /// Creates a response that does not count against the byte limits.
     pub(super) fn new(id: u64, result: Result<(Body, Option<CancelGuard>), CallError>) -> Self {
         let (body, guard) = result.unwrap_or_else(|error| (error_body(&error), None));
         Self { answer: v1::Answer { id, answer: Some(body) }, guard, has_duplicate_id: false, accounted_bytes: 0 }
@@ -38,18 +39,18 @@ impl PendingResponse {
         Self::new(id, Ok((error_body(error), None)))
     }
 
-    /// Marks an answer that may be long, and leaves nothing held if an error takes its place.
+    /// Marks a potentially large response as replaceable by an error. The response must not report a grant.
     pub(super) fn mark_replaceable(mut self) -> Self {
         self.accounted_bytes = estimated_memory_bytes(&self.answer);
         self
     }
 }
 
-/// The unsent answers of one stream, in the order in which they are sent.
+/// The unsent responses of one stream, in send order.
 pub(super) struct ResponseQueue {
     calls: Arc<CallHandler>,
     responses: VecDeque<PendingResponse>,
-    /// What the long ones take in memory.
+    /// Estimated memory use of the large responses in the queue.
     accounted_bytes: usize,
 }
 
@@ -66,7 +67,7 @@ impl ResponseQueue {
         self.responses.is_empty()
     }
 
-    /// Keeps an answer until it is sent. Where too much is unread, an error takes the place of a long one.
+    /// Queues a response. If a byte limit is reached, a large response is replaced by an error.
     pub(super) fn push(&mut self, mut response: PendingResponse) {
         if response.accounted_bytes > 0 {
             match self.check_byte_limits() {
@@ -75,7 +76,7 @@ impl ResponseQueue {
                     self.calls.unread_bytes.fetch_add(response.accounted_bytes, Ordering::Relaxed);
                 }
                 Err(limit_error) => {
-                    // The renewal was done, so its error must not say that nothing was done.
+                    // The renewal was applied, so the error must not imply that it had no effect.
                     let is_renewal = matches!(response.answer.answer, Some(Body::Renew(_)));
                     let error = if is_renewal { SubmitError::OutcomeUnknown.into() } else { limit_error };
                     (response.answer.answer, response.accounted_bytes) = (Some(error_body(&error)), 0);
@@ -85,7 +86,6 @@ impl ResponseQueue {
         self.responses.push_back(response);
     }
 
-    /// The next answer to send.
     pub(super) fn pop(&mut self) -> Option<PendingResponse> {
         let response = self.responses.pop_front()?;
         self.release_bytes(response.accounted_bytes);
@@ -122,8 +122,8 @@ pub(super) fn error_body(error: &CallError) -> Body {
     Body::Error(status::to_stream_error(error))
 }
 
-/// The length of an answer on the wire, or an upper bound of it. Most answers are short, and measuring them does not
-/// pay.
+/// Returns the encoded length of a response, or an upper bound for common small responses, which are not worth
+/// measuring.
 pub(super) fn encoded_len_upper_bound(answer: &v1::Answer) -> usize {
     const SMALL_RESPONSE_BYTES_MAX: usize = 256;
     let is_small = match &answer.answer {
@@ -136,8 +136,8 @@ pub(super) fn encoded_len_upper_bound(answer: &v1::Answer) -> usize {
     if is_small { SMALL_RESPONSE_BYTES_MAX } else { answer.encoded_len() }
 }
 
-/// What an answer takes until it is sent, about. That is some times its length on the wire, and much more for each lock
-/// or session in a list.
+/// Estimates the memory use of a queued response as a multiple of its encoded length, plus a fixed amount per listed
+/// lock or session.
 fn estimated_memory_bytes(answer: &v1::Answer) -> usize {
     const BYTES_PER_LIST_ITEM: usize = 1 << 10;
     let list_items = match &answer.answer {

@@ -1,4 +1,4 @@
-//! The task of one stream: it reads operations, begins them, and sends their answers.
+//! The task that serves one stream. It reads operations, starts them and sends their responses.
 
 use std::collections::{HashSet, VecDeque};
 use std::pin::{Pin, pin};
@@ -27,13 +27,14 @@ use crate::calls::{CallHandler, CallTimer, CallTiming, CancelGuard, PendingRelea
 use crate::error::{CallError, status};
 use crate::metrics::Api;
 
-/// A message of answers is sent once it is this long.
+/// A batch of responses is sent once it reaches this size.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Operations in one message of a client. In memory, the smallest takes a hundred times what it takes on the wire.
+/// Maximum number of operations per client message. The smallest operation is a hundred times larger in memory than on
+/// the wire.
 const MESSAGE_OPERATIONS_MAX: usize = 16_384;
 
-/// An operation that is one command, and is answered with its outcome. Nearly all are, and a future for each would cost
-/// as much as all the rest.
+/// An operation that submits a single command and responds with its outcome. Nearly all operations are of this kind,
+/// and allocating a future for each would double their cost.
 struct SingleCommandOperation {
     id: u64,
     call: CallTimer,
@@ -45,7 +46,7 @@ enum CommandKind {
     Release(PendingRelease),
 }
 
-/// An operation that takes more than one command.
+/// An operation that needs more than a single command.
 type OperationFuture = Pin<Box<dyn Future<Output = FinishedOperation> + Send>>;
 
 struct FinishedOperation {
@@ -61,16 +62,16 @@ impl From<PendingResponse> for FinishedOperation {
 
 pub(super) struct StreamTask {
     calls: Arc<CallHandler>,
-    /// Operations that were read, and did not begin yet.
+    /// Operations that have been read but not started.
     queued: VecDeque<v1::Operation>,
     submissions: Submissions<SingleCommandOperation>,
     completed: Vec<Completion<SingleCommandOperation>>,
     running: FuturesUnordered<OperationFuture>,
-    /// How many of `running` are acquires that may wait.
+    /// Number of futures in `running` that are acquires that may wait.
     waiting_acquires: usize,
     responses: ResponseQueue,
     watches: StreamWatches,
-    /// The ids of all unanswered operations.
+    /// Ids of all operations whose final response has not been sent.
     in_flight_ids: HashSet<u64, RandomState>,
     caller: ClientContext,
     _permit: CallPermit,
@@ -126,7 +127,8 @@ impl StreamTask {
                         }
                     }
                     Some(Err(error)) => {
-                        // The connection broke, or the message is not ours. What the stream asked for is cancelled.
+                        // The connection failed or the message could not be decoded. Returning cancels the stream's
+                        // operations.
                         let _unread = sender.try_send(Err(error));
                         return;
                     }
@@ -137,8 +139,8 @@ impl StreamTask {
         }
     }
 
-    /// Waits for the outcomes of all acquires whose answers the client no longer hears. Only then is it known what
-    /// there is to give up. All else ends at once.
+    /// Waits for the outcomes of submitted acquires whose responses can no longer be delivered, because the outcomes
+    /// determine which locks to release. All other operations are dropped immediately.
     pub(super) async fn drain_submissions(mut self) {
         let mut submissions = std::mem::replace(&mut self.submissions, self.calls.node().submissions());
         drop(self);
@@ -161,17 +163,17 @@ impl StreamTask {
             && self.watches.is_empty()
     }
 
-    /// Whether to read the next message.
+    /// Returns whether the next message may be read.
     fn has_capacity(&self) -> bool {
         self.queued.is_empty() && self.in_flight_count() < self.calls.options().stream_operations_max
     }
 
-    /// Operations that began and have no answer that was sent. Waits are counted apart.
+    /// Returns the number of started operations whose response has not been sent, excluding waiting acquires.
     fn in_flight_count(&self) -> usize {
         self.submissions.len() + self.running.len() - self.waiting_acquires + self.responses.len()
     }
 
-    /// Takes in the operations of a message. An error ends the stream.
+    /// Queues the operations of a message. An error ends the stream.
     fn enqueue_operations(&mut self, request: v1::ConnectRequest) -> Result<(), CallError> {
         let count = request.operations.len();
         if count > MESSAGE_OPERATIONS_MAX {
@@ -182,14 +184,14 @@ impl StreamTask {
         if bytes <= REQUEST_BYTES_MAX {
             self.queued = request.operations.into();
         } else {
-            // Only these operations fail. The stream has others, and waits, which need not end with them.
+            // Reject only this message's operations, so that the stream's other operations and waits continue.
             let problem = format!("the message is {bytes} bytes, but the limit is {REQUEST_BYTES_MAX}");
             self.reject_all(request.operations, &CallError::invalid("operations", problem));
         }
         Ok(())
     }
 
-    /// Begins the operations that there is room for.
+    /// Starts queued operations, up to `stream_operations_max` in flight.
     fn start_queued(&mut self) {
         let max = self.calls.options().stream_operations_max;
         while self.in_flight_count() < max {
@@ -211,14 +213,15 @@ impl StreamTask {
             return self.reject(id, &CallError::invalid("operation", "missing"));
         };
         let may_wait = matches!(&request, Request::Acquire(acquire) if acquire.wait_ms.is_some());
-        // A later attempt ends the wait of the one before, which is still counted if it came on this stream.
+        // A retry supersedes the previous attempt's wait, which still counts against the limit if it arrived on this
+        // stream.
         let is_later_attempt = matches!(&request, Request::Acquire(acquire) if acquire.attempt > 1);
         let options = self.calls.options();
         let max = options.stream_waits_max;
         if may_wait && self.waiting_acquires >= if is_later_attempt { 2 * max } else { max } {
             return self.reject(id, &CallError::LimitReached { limit: "stream_waits_max", max });
         }
-        // A wait has its own bound.
+        // A waiting acquire is bounded by `wait_ms` instead.
         let timeout = (operation.timeout_ms != 0 && !may_wait).then(|| Duration::from_millis(operation.timeout_ms));
         let time = CallTiming::start(timeout, options);
         let calls = Arc::clone(&self.calls);
@@ -269,7 +272,6 @@ impl StreamTask {
         }));
     }
 
-    /// Answers the commands that have their outcomes.
     fn handle_completed_commands(&mut self) {
         let mut completed = std::mem::take(&mut self.completed);
         for (SingleCommandOperation { id, call, kind }, submitted) in completed.drain(..) {
@@ -294,7 +296,7 @@ impl StreamTask {
         self.completed = completed;
     }
 
-    /// Takes in an operation that has finished, and all others that have by now.
+    /// Queues the response of `first` and of every other operation that has already finished.
     fn handle_finished_operations(&mut self, first: FinishedOperation) {
         let mut next = Some(first);
         while let Some(FinishedOperation { response, was_wait }) = next {
@@ -309,14 +311,14 @@ impl StreamTask {
         self.reject(id, error);
     }
 
-    /// Ends a watch, and says so under its id. An id that is no watch's gets no answer.
+    /// Stops a watch and sends a final error under its id. Does nothing if the id does not belong to a watch.
     fn stop_watch(&mut self, watch: u64) {
         if self.watches.stop(watch) {
             self.reject(watch, &CallError::WatchStopped);
         }
     }
 
-    /// Refuses operations whose ids may belong to others.
+    /// Rejects operations whose ids may duplicate those of operations in flight.
     fn reject_all(&mut self, operations: Vec<v1::Operation>, error: &CallError) {
         for v1::Operation { id, .. } in operations {
             let mut rejection = PendingResponse::error(id, error);
@@ -329,8 +331,8 @@ impl StreamTask {
         self.responses.push(PendingResponse::error(id, error));
     }
 
-    /// As many answers as fit, and updates of watches. One update goes first, so that answers cannot keep watches back
-    /// for ever.
+    /// Builds a message from as many responses and watch updates as fit. One update goes first, so that responses
+    /// cannot starve the watches.
     fn next_message(&mut self) -> v1::ConnectResponse {
         let mut answers = Vec::with_capacity(self.responses.len() + 1);
         let mut bytes = 0;
@@ -359,7 +361,7 @@ impl StreamTask {
         v1::ConnectResponse { answers, leader: Some(leader) }
     }
 
-    /// Adds an update of a watch to a message. Returns its length.
+    /// Appends a watch update to a message and returns its encoded length.
     fn append_update(&mut self, update: WatchUpdate, answers: &mut Vec<v1::Answer>) -> usize {
         let WatchUpdate { id, message, watcher } = update;
         let body = message.map_or_else(|error| error_body(&error), Body::Watch);

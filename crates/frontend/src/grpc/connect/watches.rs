@@ -1,7 +1,7 @@
-//! The watches of one stream: operations with many answers.
+//! The watches of one stream. A watch is an operation with multiple responses.
 //!
-//! A watch has at most one unsent message, and all watches of a stream have at most four. So they go on only as fast as
-//! the client reads, and what they cost does not depend on how much happens.
+//! Each watch has at most one unsent message, and all watches of a stream have at most four in total. Watches therefore
+//! advance only as fast as the client reads, and their cost does not depend on the event rate.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -15,26 +15,26 @@ use crate::auth::ClientContext;
 use crate::calls::{AuthorizedWatch, CallHandler, CallTiming};
 use crate::error::CallError;
 
-/// Unsent messages of all watches of a stream. While there are so many, no watch is read.
+/// Maximum number of unsent messages across all watches of a stream. No watch is polled while the limit is reached.
 const UNSENT_UPDATES_MAX: usize = 4;
 
-/// The next message of a watch, or why it ended.
+/// The next message of a watch, or the error that ended it.
 pub(super) struct WatchUpdate {
     pub(super) id: u64,
     pub(super) message: Result<v1::WatchResponse, CallError>,
-    /// Resumes once the message is sent. None: it was the last one.
+    /// The watch to resume after the message is sent, or `None` if this is its last message.
     pub(super) watcher: Option<AuthorizedWatch>,
 }
 
-/// The next update of one watch. None: the watch was stopped.
+/// Resolves to the next update of one watch, or to `None` if the watch was stopped.
 type UpdateFuture = Pin<Box<dyn Future<Output = Option<WatchUpdate>> + Send>>;
 
 #[derive(Default)]
 pub(super) struct StreamWatches {
-    /// The updates that the watches wait for. That of a stopped watch stays until it is polled.
+    /// The future of a stopped watch remains here until it is polled.
     update_futures: FuturesUnordered<UpdateFuture>,
     unsent: VecDeque<WatchUpdate>,
-    /// The watches that have not ended, by operation id.
+    /// The active watches, by operation id.
     active: BTreeMap<u64, CancellationToken>,
 }
 
@@ -51,12 +51,12 @@ impl StreamWatches {
         !self.unsent.is_empty()
     }
 
-    /// Whether [`StreamWatches::wait_for_update`] has something to wait for, and room for it.
+    /// Returns whether [`StreamWatches::wait_for_update`] has a future to poll and room to buffer its result.
     pub(super) fn should_poll(&self) -> bool {
         self.unsent.len() < UNSENT_UPDATES_MAX && !self.update_futures.is_empty()
     }
 
-    /// Begins a watch under an id that no other operation has.
+    /// Starts a watch. `id` must not be in use by another operation.
     pub(super) fn start(
         &mut self,
         id: u64,
@@ -78,7 +78,7 @@ impl StreamWatches {
         });
     }
 
-    /// Goes on with a watch whose message was sent.
+    /// Resumes a watch after its message was sent.
     pub(super) fn resume(&mut self, id: u64, watcher: AuthorizedWatch) {
         if let Some(stop) = self.active.get(&id) {
             self.push_update_future(stop.clone(), next_update(id, watcher));
@@ -92,7 +92,8 @@ impl StreamWatches {
         }
     }
 
-    /// An update to send. Unless it is the last one of its watch, call [`StreamWatches::resume`] after it.
+    /// Removes the next update to send. Unless it is the watch's last update, the caller must then call
+    /// [`StreamWatches::resume`].
     pub(super) fn take_update(&mut self) -> Option<WatchUpdate> {
         let update = self.unsent.pop_front()?;
         if update.watcher.is_none() {
@@ -101,7 +102,8 @@ impl StreamWatches {
         Some(update)
     }
 
-    /// Ends a watch and drops its unsent update. False: there is no watch of this id, or its end is about to be sent.
+    /// Stops a watch and drops its unsent update. Returns false if there is no such watch, or if its final update is
+    /// already queued.
     pub(super) fn stop(&mut self, id: u64) -> bool {
         if self.unsent.iter().any(|update| update.id == id && update.watcher.is_none()) {
             return false;
@@ -119,8 +121,8 @@ impl StreamWatches {
     ) {
         self.update_futures.push(Box::pin(async move {
             let update = stop.run_until_cancelled(update).await;
-            // The watch may have been stopped before this is polled. Then its client was told, and its id may belong to
-            // another operation by now.
+            // The watch may have been stopped before this future was polled. In that case the client has been notified
+            // and may have reused the id.
             update.filter(|_| !stop.is_cancelled())
         }));
     }

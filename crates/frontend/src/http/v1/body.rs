@@ -1,4 +1,4 @@
-//! Reads the bodies of requests.
+//! Reads and parses request bodies.
 
 use axum::RequestExt;
 use axum::body::{Bytes, HttpBody};
@@ -12,11 +12,11 @@ use tokio::time::{Instant, timeout_at};
 use super::error::HttpError;
 use super::fields::{JsonFields, describe_type};
 
-/// The body of a request has at most so many bytes: 64 locks with long names need less.
+/// Large enough for a request with 64 locks with long names.
 pub(super) const BODY_BYTES_MAX: usize = 256 * 1024;
 
-/// Reads the body of a request: an object, or nothing at all. Its type does not matter, as many programs send another
-/// one than they mean.
+/// Reads a request body, which must be a JSON object or empty. `Content-Type` is ignored, because many clients send the
+/// wrong one.
 pub(super) async fn read(request: Request, deadline: Instant) -> Result<JsonFields, HttpError> {
     let encoding = request.headers().get(CONTENT_ENCODING);
     if encoding.is_some_and(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
@@ -33,7 +33,7 @@ pub(super) async fn read(request: Request, deadline: Instant) -> Result<JsonFiel
     parse(&body)
 }
 
-/// Reads an object in any encoding that editors and shells write.
+/// Parses a JSON object in any text encoding that editors and shells commonly produce.
 pub(super) fn parse(body: &[u8]) -> Result<JsonFields, HttpError> {
     let text = settings::decode_text(body).map_err(|error| HttpError::InvalidJson(error.to_string()))?;
     if text.trim().is_empty() {

@@ -1,4 +1,4 @@
-//! Finds out who sends a request over HTTP.
+//! Authenticates HTTP clients.
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
@@ -15,16 +15,16 @@ use crate::metrics::Api;
 
 pub(super) struct HttpClient {
     pub(super) identity: ClientContext,
-    /// It came with the password of the console.
+    /// Whether the request carried the console password.
     has_console_password: bool,
-    /// Of its connection.
+    /// Used to mark the client's connection as carrying a streaming response.
     pub(super) streaming: StreamingFlag,
 }
 
 impl HttpClient {
     pub(super) fn authenticate(peer: Peer, headers: &HeaderMap, calls: &CallHandler) -> Self {
         let authorization = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
-        // Some forget the word before the token.
+        // Some clients omit the `Bearer` scheme.
         let bare_token = || authorization.filter(|token| has_token_prefix(token));
         let token = authorization.and_then(bearer_token).or_else(bare_token);
         let password = calls.options().console_password.as_ref();
@@ -40,8 +40,8 @@ impl HttpClient {
         }
     }
 
-    /// Refuses who may not take locks from their holders. An address alone is never enough for that, though a cluster
-    /// that requires no tokens would allow it.
+    /// Rejects a client that may not force-release locks or close sessions. Over HTTP this always requires credentials,
+    /// even if the cluster does not require tokens.
     pub(super) async fn authorize_operator(
         &self,
         calls: &CallHandler,
@@ -51,21 +51,21 @@ impl HttpClient {
         let check = || {
             let state = calls.node().state();
             match self.identity.principal {
-                // Below this level, the cluster knows no tokens.
+                // Below this format level, the cluster does not support tokens.
                 Some(_) if state.level() >= LEVEL_ACCESS => self.identity.check_role(&state, Role::Admin, namespace),
                 _ if self.has_console_password && !state.is_token_required() => Ok(()),
                 _ => Err(CallError::AdminRequired),
             }
         };
         if self.identity.principal.is_some() && check().is_err() {
-            // This node may not know yet that the token was granted.
+            // This node may not have applied the token's creation yet.
             calls.read_barrier(time).await?;
         }
         check()
     }
 }
 
-/// The time that this takes does not tell how close a wrong password is.
+/// Compares in constant time, so that timing does not reveal how close a wrong password is.
 fn password_matches(password: &Secret, presented: &[u8]) -> bool {
     let equals = |text: &String| text.as_bytes().ct_eq(presented);
     let alternative_matches = password.cleaned.as_ref().map_or(Choice::from(0), equals);

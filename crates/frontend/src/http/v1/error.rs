@@ -1,4 +1,4 @@
-//! Writes why a request is refused.
+//! Error responses of the HTTP API.
 
 use axum::http::header::{ALLOW, HeaderValue, UPGRADE, WWW_AUTHENTICATE};
 use axum::http::{HeaderName, StatusCode};
@@ -12,7 +12,7 @@ use crate::auth::ClientContext;
 use crate::calls::CallTimer;
 use crate::error::{CallError, status};
 
-/// Why a request is refused. docs/reference/errors.md explains the reasons.
+/// An error of the HTTP API. The reasons are documented in docs/reference/errors.md.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HttpError {
     #[error(transparent)]
@@ -45,12 +45,12 @@ pub(super) enum HttpError {
     IncompleteBody(String),
 }
 
-/// An error, as clients see it.
+/// The JSON body of an error response.
 #[derive(Debug, Serialize)]
 pub(super) struct ErrorJson {
     reason: &'static str,
     message: String,
-    /// Where a watch can go on.
+    /// The revision from which a watch can resume.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<String>,
 }
@@ -65,12 +65,12 @@ impl HttpError {
         self.status_and_reason().1
     }
 
-    /// The status and the reason. A client tells its caller of some statuses, and asks another node after all others:
-    /// see docs/http.md.
+    /// Returns the HTTP status and the error reason. The status determines whether a client reports the error or
+    /// retries on another node (see docs/http.md).
     fn status_and_reason(&self) -> (StatusCode, &'static str) {
         match self {
             Self::Call(error) => (http_status_for(error), status::reason(error)),
-            // A node of a newer build may have it.
+            // A node with a newer build may support the call.
             Self::UnknownEndpoint | Self::UnknownOperation => (StatusCode::NOT_FOUND, "UNKNOWN_CALL"),
             Self::NotWebSocket => (StatusCode::UPGRADE_REQUIRED, "NOT_WEBSOCKET"),
             Self::MethodNotAllowed => (StatusCode::METHOD_NOT_ALLOWED, "NOT_POST"),
@@ -90,7 +90,7 @@ impl HttpError {
         }
     }
 
-    /// Counts a call that failed so.
+    /// Records a call that failed with this error.
     pub(super) fn record_failure(&self, call: CallTimer, caller: &ClientContext) {
         match self {
             Self::Call(error) => call.fail(caller, error),
@@ -101,9 +101,9 @@ impl HttpError {
 
 fn http_status_for(error: &CallError) -> StatusCode {
     match (status::code(error), error) {
-        // Other nodes have bounds of their own.
+        // These limits are per node, so another node may accept the request.
         (_, CallError::LimitReached { .. } | CallError::ConnectionFull { .. }) => StatusCode::SERVICE_UNAVAILABLE,
-        // So has a node that knows the new level already.
+        // Another node may already have applied the new format level.
         (Code::FailedPrecondition, _) if status::reason(error) == "LEVEL_TOO_LOW" => StatusCode::SERVICE_UNAVAILABLE,
         (Code::Aborted, CallError::TooManyConflicts { .. }) => StatusCode::SERVICE_UNAVAILABLE,
         (Code::InvalidArgument, _) => StatusCode::BAD_REQUEST,
@@ -111,7 +111,7 @@ fn http_status_for(error: &CallError) -> StatusCode {
         (Code::PermissionDenied, _) => StatusCode::FORBIDDEN,
         (Code::FailedPrecondition | Code::Aborted | Code::NotFound, _) => StatusCode::CONFLICT,
         (Code::ResourceExhausted, _) => StatusCode::TOO_MANY_REQUESTS,
-        // Another node may remember more.
+        // Another node may retain more history.
         (Code::OutOfRange, _) => StatusCode::GONE,
         (Code::DeadlineExceeded, _) => StatusCode::GATEWAY_TIMEOUT,
         (Code::Internal, _) => StatusCode::INTERNAL_SERVER_ERROR,
@@ -119,7 +119,7 @@ fn http_status_for(error: &CallError) -> StatusCode {
     }
 }
 
-/// A failed call, as a stream that has begun tells of it.
+/// The final event of a stream that failed after it started.
 #[derive(Debug, Serialize)]
 pub(super) struct StreamEndJson {
     r#type: &'static str,
@@ -155,7 +155,8 @@ impl IntoResponse for HttpError {
     }
 }
 
-/// The refusal of a request that did not get as far as a route. Under `/v1/` it is JSON.
+/// Builds a 403 response for a request that is rejected before routing. The body is JSON under `/v1/`, and plain text
+/// elsewhere.
 pub(crate) fn forbidden_response(path: &str, reason: &'static str, message: &str) -> Response {
     let status = StatusCode::FORBIDDEN;
     if path.starts_with("/v1/") {
@@ -187,7 +188,8 @@ mod tests {
         }
     }
 
-    /// A client gives up after 400, 401, 403, 405, 409, 413, 415 and 429, and asks another node after all others.
+    /// Clients give up after 400, 401, 403, 405, 409, 413, 415 and 429, and retry on another node after any other error
+    /// status.
     #[test]
     fn http_status_distinguishes_retryable_errors() {
         use leasehold_consensus::SubmitError;

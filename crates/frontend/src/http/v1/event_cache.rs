@@ -1,4 +1,4 @@
-//! Encodes an event once for all its readers.
+//! A cache that encodes each event once for all subscribers.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -7,17 +7,18 @@ use foldhash::fast::{FixedState, RandomState};
 use leasehold_proto::v1;
 use parking_lot::Mutex;
 
-/// The most events in the cache. A new one replaces the one that has its slot.
+/// Capacity of the cache. It is direct-mapped, so a new event evicts the one in its slot.
 const SLOT_COUNT: u64 = 8_192;
-/// Longer texts are not cached, so that the cache stays below 20 MiB.
+/// Longer encodings are not cached, which keeps the cache below 20 MiB.
 const TEXT_BYTES_MAX: usize = 1_024;
 
-/// Recent events with their texts. A hit compares the whole event, because readers see different fields of it.
+/// Recent events and their encodings. A lookup compares the whole event, because different subscribers may see
+/// different fields.
 #[derive(Default)]
 pub(super) struct EventCache(Mutex<HashMap<u64, (v1::WatchEvent, String), RandomState>>);
 
 impl EventCache {
-    /// The texts of these events, one after the other. Calls `encode` for those that are not cached.
+    /// Returns the concatenated encodings of `events`, calling `encode` on each cache miss.
     pub(super) fn encode_all(
         &self,
         events: Vec<v1::WatchEvent>,

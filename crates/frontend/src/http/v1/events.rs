@@ -1,4 +1,4 @@
-//! Events as they happen: server-sent events, in the answer to a POST.
+//! Streams watch events as server-sent events in the response to a POST.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::{LabeledResponse, RequestHandler};
 use crate::error::CallError;
 
 impl RequestHandler<'_> {
-    /// Begins a stream. It holds its permit and its watch until it ends, or until its client goes away.
+    /// Starts an event stream. The stream holds its permit and its watch until it ends or the client disconnects.
     pub(super) async fn events(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
         let message = v1::WatchRequest {
             namespace: fields.take_string("namespace")?,
@@ -42,7 +42,7 @@ impl RequestHandler<'_> {
         let headers = [
             (CONTENT_TYPE, "text/event-stream"),
             (CACHE_CONTROL, "no-cache"),
-            // Otherwise nginx keeps events back until it has many.
+            // Otherwise nginx buffers the events.
             (HeaderName::from_static("x-accel-buffering"), "no"),
         ];
         Ok(LabeledResponse { result_label: "ok", response: (headers, Body::from_stream(events)).into_response() })
@@ -60,13 +60,13 @@ fn parse_target(fields: &mut JsonFields) -> Result<Option<Target>, CallError> {
     }
 }
 
-/// A revision as text. The number of a log entry means all of that entry.
+/// Parses the `after` revision. A bare log index refers to the end of that entry.
 fn parse_after(fields: &mut JsonFields) -> Result<Option<v1::Revision>, CallError> {
     let text = match fields.take("after")? {
         None => return Ok(None),
         Some(Value::String(text)) if text.is_empty() => return Ok(None),
         Some(Value::String(text)) => text,
-        // 12.10 and 12.1 would be the same number.
+        // Floats are rejected, because the revisions 12.10 and 12.1 would be the same number.
         Some(Value::Number(number)) if !number.is_f64() => number.to_string(),
         Some(_) => return Err(fields.field_error("after", "must be an event's revision, as a string".to_owned())),
     };
@@ -74,7 +74,7 @@ fn parse_after(fields: &mut JsonFields) -> Result<Option<v1::Revision>, CallErro
     revision.map(|RevisionText(revision)| Some(revision)).map_err(|problem| fields.field_error("after", problem))
 }
 
-/// A message of a watch. While nothing happens, its progress keeps proxies from closing the connection.
+/// Encodes a watch message as server-sent events. Progress events keep proxies from closing an idle connection.
 fn encode_watch_response(message: v1::WatchResponse, cache: &EventCache) -> String {
     let started = message.from.map(WatchControlJson::started);
     let watch_status = started.or_else(|| message.progress.map(WatchControlJson::progress));
@@ -85,9 +85,9 @@ fn encode_watch_response(message: v1::WatchResponse, cache: &EventCache) -> Stri
     }
 }
 
-/// JSON has no line ends.
+/// Formats a value as one server-sent event. Compact JSON contains no newlines, so a single `data` line suffices.
 fn sse_frame<T: Serialize>(value: &T) -> String {
-    // This cannot fail: all keys are text.
+    // Serialization cannot fail, because all keys are strings.
     let json = serde_json::to_string(value).unwrap_or_default();
     format!("data: {json}\n\n")
 }

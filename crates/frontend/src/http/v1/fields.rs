@@ -1,25 +1,25 @@
-//! The fields of a JSON object, in the forms that people and programs write them.
+//! Lenient parsing of the fields of a JSON object.
 //!
-//! Letter case, `_` and `-` do not matter in a name. A number may come as text, and a text as a whole number. A field
-//! that is null counts as absent.
+//! Field names match regardless of case, `_` and `-`. A number may be given as a string, and a string as an integer. A
+//! null field is treated as absent.
 
 use serde_json::{Map, Number, Value};
 
 use crate::error::CallError;
 
-/// An error repeats at most so many characters of what came.
+/// Maximum number of characters of client input to quote in an error message.
 const DISPLAYED_CHARS_MAX: usize = 40;
-/// A float above this may stand for several whole numbers.
+/// Above this value, a float no longer identifies a unique integer.
 const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
-/// Fields that are taken out one by one. None may be left in the end.
+/// The fields of a JSON object, consumed one at a time. Any field left at the end is an error.
 #[derive(Debug)]
 pub(super) struct JsonFields {
-    /// What stands before a name in errors: nothing, or `locks[0].`
+    /// Prepended to field names in errors, for example `locks[0].`. Empty at the top level.
     path_prefix: String,
-    /// With the names as they were written.
+    /// Fields not yet consumed, with their names as the client spelled them.
     remaining: Vec<(String, Value)>,
-    /// The names that were asked for.
+    /// The field names requested so far.
     known_names: Vec<&'static str>,
 }
 
@@ -28,13 +28,13 @@ impl JsonFields {
         Self { path_prefix, remaining: object.into_iter().collect(), known_names: Vec::with_capacity(16) }
     }
 
-    /// What stands in a field, unless that is null.
+    /// Returns a field's value without consuming it, or `None` if it is absent or null.
     pub(super) fn peek(&self, name: &str) -> Option<&Value> {
         let (_, value) = self.remaining.iter().find(|(key, _)| names_match(key, name))?;
         (!value.is_null()).then_some(value)
     }
 
-    /// A field of any type.
+    /// Consumes a field of any type.
     pub(super) fn take(&mut self, name: &'static str) -> Result<Option<Value>, CallError> {
         self.known_names.push(name);
         let Some(index) = self.remaining.iter().position(|(key, _)| names_match(key, name)) else { return Ok(None) };
@@ -48,7 +48,7 @@ impl JsonFields {
         Ok(Some(value).filter(|value| !value.is_null()))
     }
 
-    /// A text. Absent, it is empty. An error does not repeat what came, because it may be a secret.
+    /// Consumes a string field, defaulting to empty. Errors do not quote the value, because it may be a secret.
     pub(super) fn take_string(&mut self, name: &'static str) -> Result<String, CallError> {
         match self.take(name)? {
             None => Ok(String::new()),
@@ -58,7 +58,7 @@ impl JsonFields {
         }
     }
 
-    /// A whole number from 0. An empty text counts as absent.
+    /// Consumes a non-negative integer field. An empty string is treated as absent.
     pub(super) fn take_u64(&mut self, name: &'static str) -> Result<Option<u64>, CallError> {
         let Some(value) = self.take(name)? else { return Ok(None) };
         let number = match &value {
@@ -72,13 +72,13 @@ impl JsonFields {
         number.map(Some).ok_or_else(|| self.field_error(name, message()))
     }
 
-    /// The same, for numbers of 32 bits. Absent, it is 0.
+    /// Like `take_u64`, but limited to 32 bits and defaulting to 0.
     pub(super) fn take_u32(&mut self, name: &'static str) -> Result<u32, CallError> {
         let number = self.take_u64(name)?.unwrap_or_default();
         number.try_into().map_err(|_| self.field_error(name, format!("{number} is above the maximum of {}", u32::MAX)))
     }
 
-    /// True or false. Absent, it is false.
+    /// Consumes a boolean field, defaulting to false.
     pub(super) fn take_bool(&mut self, name: &'static str) -> Result<bool, CallError> {
         let Some(value) = self.take(name)? else { return Ok(false) };
         let word = value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_lowercase());
@@ -89,11 +89,11 @@ impl JsonFields {
         }
     }
 
-    /// Refuses fields that nobody has asked for, with the nearest name that there is.
+    /// Fails if an unknown field remains, and suggests the closest known name.
     pub(super) fn finish(self) -> Result<(), CallError> {
         let Some((key, _)) = self.remaining.first() else { return Ok(()) };
         let distance = |candidate: &&&str| strsim::damerau_levenshtein(&normalize(candidate), &normalize(key));
-        // A misspelt name is near, and a shortened one is the beginning of the right one.
+        // Match both misspelled and abbreviated names.
         let is_similar = |candidate: &&&str| {
             distance(candidate) <= 2 || normalize(candidate).starts_with(&normalize(key)) && key.len() > 1
         };
@@ -107,13 +107,12 @@ impl JsonFields {
         ))
     }
 
-    /// An error about a field.
     pub(super) fn field_error(&self, name: &str, problem: String) -> CallError {
         CallError::invalid(format!("{}{name}", self.path_prefix), problem)
     }
 }
 
-/// A name without what does not matter in it.
+/// Lowercases a name and strips non-alphanumeric characters.
 fn normalize(name: &str) -> String {
     normalized_chars(name).collect()
 }
@@ -122,7 +121,8 @@ fn normalized_chars(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
 }
 
-/// Runs about a hundred times per request, so the usual pairs are decided by their bytes.
+/// Compares two field names after normalization. This runs about a hundred times per request, so common cases are
+/// decided by a byte comparison.
 fn names_match(key: &str, name: &str) -> bool {
     let difference = key.bytes().zip(name.bytes()).find(|(a, b)| a != b);
     match difference {
@@ -132,14 +132,14 @@ fn names_match(key: &str, name: &str) -> bool {
     }
 }
 
-/// 15, 15.0 and 1.5e1 are the same number.
+/// Also accepts floats with an integer value, such as 15.0 and 1.5e1.
 fn to_u64(number: &Number) -> Option<u64> {
     let float = || number.as_f64().filter(|float| float.fract() == 0.0 && (0.0..=SAFE_INTEGER_MAX).contains(float));
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "checked above")]
     number.as_u64().or_else(|| float().map(|float| float as u64))
 }
 
-/// What sort of value came.
+/// Describes a value's JSON type for an error message.
 pub(super) fn describe_type(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
@@ -160,7 +160,7 @@ fn describe_value(value: &Value) -> String {
     }
 }
 
-/// A caller's text, as errors repeat it.
+/// Escapes client input for an error message, truncating it if necessary.
 fn escape_truncated(text: &str) -> String {
     let mut escaped: String = text.chars().take(DISPLAYED_CHARS_MAX).flat_map(char::escape_debug).collect();
     if text.chars().nth(DISPLAYED_CHARS_MAX).is_some() {

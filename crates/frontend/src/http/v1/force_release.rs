@@ -1,4 +1,4 @@
-//! Takes locks from their holders, for operators.
+//! Operator endpoints that force-release a lock or close a session.
 
 use leasehold_json::{CloseSessionJson, ForceReleaseJson};
 use leasehold_proto::v1;
@@ -34,7 +34,7 @@ impl RequestHandler<'_> {
         Ok(LabeledResponse::ok(&CloseSessionJson::new(closed.closed, closed.grants_ended)))
     }
 
-    /// The namespace of a session. One that is not open has none, and is nobody's.
+    /// Returns the namespace of a session, or an empty string if the session is not open.
     async fn session_namespace(&self, session: LeaseId) -> Result<String, CallError> {
         self.calls.read_barrier(self.time).await?;
         let found = self.calls.node().state().session(session);

@@ -1,5 +1,5 @@
-//! Takes and keeps locks, and gives them back. [`crate::calls`] does it: here, JSON becomes a message, and its answer
-//! JSON again.
+//! The `hold` and `release` endpoints. This module only converts between JSON and protobuf, and [`crate::calls`] does
+//! the rest.
 
 use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson, reason_name};
 use leasehold_proto::v1;
@@ -13,7 +13,7 @@ use super::fields::{JsonFields, describe_type};
 use super::{LabeledResponse, RequestHandler};
 use crate::error::CallError;
 
-/// What has become of a hold.
+/// The state of a hold, as returned to the client.
 #[derive(Debug, Serialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub(super) enum HoldJson<'a> {
@@ -40,7 +40,7 @@ pub(super) struct ReleaseJson {
 impl RequestHandler<'_> {
     pub(super) async fn hold(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
         let message = parse_hold_request(fields)?;
-        // Who holds the locks already sends this to keep them, and must not be refused.
+        // A holder's renewal does not count against the limit on long-lived requests.
         let is_waiter = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
         let _permit = if is_waiter {
             Some(self.long_lived.try_acquire(self.calls.quota_class(self.client.identity.principal))?)
@@ -64,7 +64,7 @@ impl From<v1::EndHoldResponse> for ReleaseJson {
     }
 }
 
-/// The word by which an answer is counted.
+/// Returns the metric label for a hold's state.
 pub(super) fn result_label(state: &State) -> &'static str {
     match state {
         State::Held(_) => "ok",
@@ -128,7 +128,7 @@ pub(super) fn parse_hold_request(mut fields: JsonFields) -> Result<v1::HoldReque
     Ok(message)
 }
 
-/// The locks in `lock` or `locks`. Each of the two may have one or several.
+/// Parses the `lock` or `locks` field. Either may contain a single lock or a list.
 fn parse_locks(fields: &mut JsonFields) -> Result<Vec<v1::LockRequest>, CallError> {
     let (field, value) = match (fields.take("lock")?, fields.take("locks")?) {
         (Some(_), Some(_)) => return Err(fields.field_error("lock", "cannot be combined with `locks`".to_owned())),
@@ -145,7 +145,7 @@ fn parse_locks(fields: &mut JsonFields) -> Result<Vec<v1::LockRequest>, CallErro
     }
 }
 
-/// A name, or an object with a name and a mode.
+/// Parses a lock given as a name, or as an object with a name and a mode.
 fn parse_lock(field_path: impl Fn() -> String, value: Value) -> Result<v1::LockRequest, CallError> {
     let mut fields = match value {
         Value::String(name) => return Ok(v1::LockRequest { name, ..Default::default() }),

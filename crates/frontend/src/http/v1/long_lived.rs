@@ -1,7 +1,7 @@
-//! Bounds the requests that last.
+//! Limits long-lived requests.
 //!
-//! Each takes a connection for itself, because HTTP/1.1 answers one request after another. So they may have only a part
-//! of the connections that the port takes. Renewals and releases find room in the rest.
+//! Each one occupies a whole connection, because HTTP/1.1 handles requests sequentially. They may therefore use only
+//! part of the port's connection limit, which leaves room for renewals and releases.
 
 use std::sync::Arc;
 
@@ -18,13 +18,13 @@ pub(super) struct LongLivedLimiter {
 }
 
 impl LongLivedLimiter {
-    /// Allows them three quarters of the connections.
+    /// Allows long-lived requests to use three quarters of the connections.
     pub(super) fn new(connections_max: usize) -> Self {
         let max = (connections_max - connections_max / 4).min(Semaphore::MAX_PERMITS);
         Self { permits: Arc::new(Semaphore::new(max)), max, shares: FairShares::new("principal_http_waits_max", max) }
     }
 
-    /// Lets a request last until this is dropped.
+    /// Admits a long-lived request, which counts against the limits until the result is dropped.
     pub(super) fn try_acquire(
         &self,
         quota_class: QuotaClass,

@@ -1,7 +1,7 @@
-//! Leasehold's own API over HTTP: JSON objects, sent by POST. docs/http.md describes it for those who write clients.
+//! Leasehold's native HTTP API, which exchanges JSON objects over POST. docs/http.md describes it for client authors.
 //!
-//! `body` reads what came, `fields` takes it apart, `caller` finds out who sent it, and `error` writes why it is
-//! refused. All else goes through [`crate::calls`], as in the other doors.
+//! `body` reads the request, `fields` extracts its fields, `client` authenticates it, and `error` builds error
+//! responses. Everything else goes through [`crate::calls`], as in the other APIs.
 
 mod body;
 mod client;
@@ -37,11 +37,10 @@ use crate::calls::{CallHandler, CallTimer, CallTiming};
 use crate::metrics::Api;
 
 const JSON_CONTENT_TYPE: &str = "application/json";
-/// What describes the API to programs.
 const OPENAPI_SPEC: &str = include_str!("openapi.json");
 const OPENAPI_FILE_NAME: &str = "openapi.json";
 
-/// The calls, by their names behind `/v1/`.
+/// The endpoints, by their path under `/v1/`.
 const ENDPOINTS: [(&str, Endpoint); 10] = [
     ("hold", Endpoint::Hold),
     ("release", Endpoint::Release),
@@ -69,14 +68,14 @@ enum Endpoint {
     CloseSession,
 }
 
-/// What all requests share.
+/// State shared by all requests.
 struct HttpApiState {
     calls: Arc<CallHandler>,
     long_lived: LongLivedLimiter,
     event_cache: Arc<EventCache>,
 }
 
-/// Handles one request. It has a method for each call.
+/// The context of one request, with a method for each endpoint.
 struct RequestHandler<'a> {
     calls: &'a Arc<CallHandler>,
     long_lived: &'a LongLivedLimiter,
@@ -85,7 +84,7 @@ struct RequestHandler<'a> {
     client: &'a HttpClient,
 }
 
-/// An answer, and the word by which it is counted.
+/// A response and its result label for metrics.
 struct LabeledResponse {
     result_label: &'static str,
     response: Response,
@@ -97,15 +96,15 @@ impl LabeledResponse {
     }
 }
 
-/// A value as JSON, on a line of its own for those who read it in a terminal.
+/// Builds a JSON response. The body ends with a newline, for readability in a terminal.
 fn json_response<T: Serialize>(status: StatusCode, value: &T) -> Response {
-    // This cannot fail: no answer has a map with other keys than text.
+    // Serialization cannot fail, because all map keys are strings.
     let mut text = serde_json::to_vec(value).unwrap_or_default();
     text.push(b'\n');
     (status, [(CONTENT_TYPE, JSON_CONTENT_TYPE)], text).into_response()
 }
 
-/// The routes under `/v1/`.
+/// Builds the routes under `/v1/`.
 pub(crate) fn routes(calls: Arc<CallHandler>) -> Router {
     let long_lived = LongLivedLimiter::new(calls.options().connections_max);
     Router::new()
@@ -139,7 +138,7 @@ async fn serve(
 }
 
 impl HttpApiState {
-    /// Reads a request, answers it, and counts it.
+    /// Reads and dispatches a request, and records its metrics.
     async fn serve(&self, endpoint: Endpoint, peer: Peer, request: Request) -> Result<Response, HttpError> {
         let client = HttpClient::authenticate(peer, request.headers(), &self.calls);
         if endpoint != Endpoint::ClusterStatus {
@@ -187,8 +186,8 @@ impl HttpApiState {
 }
 
 impl Endpoint {
-    /// The name in metrics, as the other doors have it. Holds that wait have their own, because their times say nothing
-    /// of the node.
+    /// Returns the call's metric label, consistent with the other APIs. Waiting holds have their own label, because
+    /// their latency does not reflect the node's performance.
     fn metric_label(self, may_wait: bool) -> &'static str {
         match self {
             Self::Hold if may_wait => "hold_wait",

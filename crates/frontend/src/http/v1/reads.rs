@@ -1,4 +1,4 @@
-//! Reads of locks, sessions and the cluster. The answers are what the command line prints with `-o json`.
+//! Read-only endpoints for locks, sessions and the cluster. The responses match the CLI's `-o json` output.
 
 use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, non_empty};
 use leasehold_proto::v1;
@@ -70,7 +70,7 @@ impl RequestHandler<'_> {
     pub(super) async fn cluster_status(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
         fields.finish()?;
         if self.client.identity.principal.is_some() && self.calls.authorize_status(&self.client.identity).is_err() {
-            // This node may not have applied the grant of the token yet.
+            // This node may not have applied the token's creation yet.
             self.calls.read_barrier(self.time).await?;
         }
         self.calls.authorize_status(&self.client.identity)?;

@@ -1,4 +1,4 @@
-//! Commands about the client itself: `HELLO`, `AUTH`, `CLIENT`.
+//! The connection commands `HELLO`, `AUTH` and `CLIENT`.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::auth::has_token_prefix;
 use crate::options::DEFAULT_USER;
 
 impl RedisClient {
-    /// Anybody may choose the protocol: those who look for a node do so before they ask.
+    /// Handles `HELLO`. It does not require authentication, because Sentinel clients select the protocol before they
+    /// look up a node.
     pub(super) async fn handle_hello(&mut self, server: &RedisServer, hello: &Hello) -> Reply {
         let account = match &hello.auth {
             Some((user, password)) => match self.authenticate(server, user, password).await {
@@ -33,11 +34,11 @@ impl RedisClient {
         };
         let pair = |name: &str, value: Reply| (Reply::text(name), value);
         Reply::Map(vec![
-            // Clients look for this word.
+            // Clients check for this exact value.
             pair("server", Reply::text("redis")),
             pair("version", Reply::text(info::REDIS_VERSION)),
             pair("proto", Reply::Integer(protocol)),
-            // It tells how many clients there were.
+            // The id reveals the total number of connections, so hide it from unauthenticated clients.
             pair("id", Reply::Integer(if self.needs_auth() { 0 } else { self.id_as_i64() })),
             pair("mode", Reply::text("standalone")),
             pair("role", Reply::text("master")),
@@ -45,7 +46,7 @@ impl RedisClient {
         ])
     }
 
-    /// The account of a password or token. A token needs no user, so any is taken.
+    /// Looks up the account for a password or token. With a token, the user name is ignored.
     async fn authenticate(&self, server: &RedisServer, user: &[u8], password: &[u8]) -> Option<Arc<Account>> {
         let by_password = server.accounts().find(user, password);
         if by_password.is_some() && !requires_token(server, password) {
@@ -72,7 +73,7 @@ impl RedisClient {
 
     fn set_account(&mut self, account: Option<Arc<Account>>) {
         if self.account != account {
-            // The watched keys may be other locks now.
+            // In another namespace, the watched keys refer to different locks.
             self.transactions.invalidate_watches();
         }
         self.account = account;
@@ -116,8 +117,8 @@ fn wrong_password_reply() -> Reply {
     error_reply("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
-/// Whether only a token can log in. Without passwords, the default user takes any, but a token that was revoked must
-/// not be one, and where callers need a token, nothing else is.
+/// Returns whether the credential must be a valid token, even though the default user accepts any password when none is
+/// configured. This applies if it looks like a token, since it may be revoked, or if the cluster requires tokens.
 fn requires_token(server: &RedisServer, password: &[u8]) -> bool {
     let is_required = || server.calls().node().state().is_token_required();
     server.accounts().default_account().is_some() && (has_token_prefix(password) || is_required())

@@ -1,4 +1,4 @@
-//! Commands that are only about keys. They change nothing of the connection, so several can be under way together.
+//! Commands that only access keys. They do not change connection state, so several can be in flight concurrently.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::{CommandResponse, RedisClient};
 use crate::calls::CallTimer;
 use crate::metrics;
 
-/// A command that may be under way together with others, and the account of its client.
+/// A command that may run concurrently with others in a pipeline, and the account it runs under.
 pub(in crate::redis) struct PipelinedCommand {
     command: Command,
     words: Vec<Bytes>,
@@ -33,7 +33,7 @@ impl PipelinedCommand {
 }
 
 impl RedisClient {
-    /// The command of a request, if it is only about keys. None: the request is answered alone.
+    /// Returns the request as a command that can be pipelined, or `None` if it must run alone.
     pub(in crate::redis) fn to_pipelined_command(
         &self,
         server: &RedisServer,
@@ -41,7 +41,7 @@ impl RedisClient {
     ) -> Option<PipelinedCommand> {
         let (command, account) = (parse(request).ok()?, Arc::clone(self.account.as_ref()?));
         let is_key_command = match &command {
-            // An open `WATCH` notes what the client has read.
+            // Commands that return values run alone, because an active `WATCH` records what the client has read.
             Command::Keys(command) => !command.returns_values(),
             Command::Eval { .. } | Command::EvalSha { .. } => true,
             _ => false,
@@ -53,7 +53,7 @@ impl RedisClient {
         can_pipeline.then(|| PipelinedCommand { command, words: request.words.clone(), account })
     }
 
-    /// Answers a command beside others. The permit bounds how many there are.
+    /// Handles a command concurrently with others. The permit limits the number of such commands on the node.
     pub(in crate::redis) async fn handle_pipelined_command(
         &self,
         server: &RedisServer,
@@ -84,7 +84,7 @@ impl RedisClient {
                 Some(script) => (script, keys, args),
                 None => return Ok(errors::no_script_reply().into()),
             },
-            // A defect. Nothing was done, and the client is told.
+            // Reachable only through a bug. The command had no effect, so return an error.
             other => {
                 let problem = format!("internal error: {} is not a key command", other.name());
                 return Err(CommandError::rejected("internal", problem));

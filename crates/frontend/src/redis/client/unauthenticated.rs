@@ -1,4 +1,5 @@
-//! What an unauthenticated client may send: one without a password or token where it needs one, or with a revoked token.
+//! Restrictions on unauthenticated clients, meaning those that lack a required password or token, or whose token was
+//! revoked.
 
 use bytes::Bytes;
 use leasehold_redis::{ClientCommand, Command};
@@ -10,16 +11,15 @@ use super::super::subscriptions::is_sentinel_subscription;
 use super::RedisClient;
 use crate::auth::QuotaClass;
 
-/// The first commands of a connection skip the queue of unauthenticated requests. That is enough to authenticate, or to
-/// ask Sentinel for a node.
+/// Number of initial commands per connection that bypass the throttle on unauthenticated requests. This is enough to
+/// authenticate or to look up a node through Sentinel.
 const UNTHROTTLED_COMMANDS: usize = 8;
 
-/// Whether every client may send a command.
 pub(super) fn is_allowed_without_auth(command: &Command) -> bool {
     match command {
         Command::Hello(_) | Command::Auth { .. } | Command::Quit | Command::Reset | Command::Sentinel(_) => true,
         Command::Subscription(subscription) => is_sentinel_subscription(subscription),
-        // Sentinel clients send their names before they ask for a node.
+        // Sentinel clients send these before they look up a node.
         Command::Client(ClientCommand::SetInfo { .. } | ClientCommand::SetName(_)) => true,
         _ => false,
     }
@@ -30,28 +30,28 @@ impl RedisClient {
         self.account.as_ref().map_or(QuotaClass::Unauthenticated, |account| account.quota_class(server.calls()))
     }
 
-    /// Reports the standing of the client to its listener. Returns whether it is authenticated.
+    /// Reports the client's quota class to its listener. Returns whether the client is authenticated.
     pub(super) fn update_quota_class(&self, server: &RedisServer) -> bool {
         let quota_class = self.quota_class(server);
         self.slot.set_quota_class(quota_class);
         quota_class != QuotaClass::Unauthenticated
     }
 
-    /// Waits for the turn of an unauthenticated command.
+    /// Delays an unauthenticated command according to the node's rate limit.
     pub(super) async fn throttle_unauthenticated(&self, server: &RedisServer) {
         if self.slot.add_unauthenticated_requests(1) > UNTHROTTLED_COMMANDS {
             server.calls().reserve_unauthenticated(1).wait().await;
         }
     }
 
-    /// Rejects a command of an unauthenticated client before any script is parsed.
+    /// Authorizes a command from an unauthenticated client, before any script is parsed.
     pub(super) async fn authorize_unauthenticated(
         &self,
         server: &RedisServer,
         command: &Command,
         words: &[Bytes],
     ) -> Result<(), CommandError> {
-        // Without an account, it gets the error of Redis later.
+        // A client without an account gets the standard `NOAUTH` error later.
         let Some(account) = &self.account else { return Ok(()) };
         let is_allowed = match command {
             // These end a transaction that began earlier. `EXEC` is authorized when it runs.

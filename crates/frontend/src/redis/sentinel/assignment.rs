@@ -1,22 +1,22 @@
-//! Which node a client belongs to.
+//! Assigns clients to nodes by rendezvous hashing.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// The addresses of nodes, by their numbers.
+/// Redis addresses by node number.
 pub(super) type NodeAddresses = BTreeMap<u64, String>;
 
-/// A client that asks for its master.
+/// The endpoints of a Sentinel client's connection.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::redis) struct SentinelClient {
     pub(in crate::redis) peer_ip: IpAddr,
-    /// By this address of this machine it has reached this node.
+    /// The local address that the client connected to.
     pub(in crate::redis) local_ip: IpAddr,
 }
 
 impl SentinelClient {
-    /// The address of the client's node among those that are open. Every node finds the same one, whatever its build.
-    /// When a node fails, only its own clients get another one.
+    /// Returns the address of the client's assigned node among those available. All nodes must choose the same one,
+    /// regardless of build. When a node fails, only its own clients are reassigned.
     pub(super) fn choose_master(&self, available: &NodeAddresses) -> Option<String> {
         let client = match self.peer_ip.to_canonical() {
             IpAddr::V4(address) => u128::from(address.to_bits()),
@@ -27,7 +27,8 @@ impl SentinelClient {
         available.iter().max_by_key(|(node, _)| weight(**node)).map(|(_, address)| self.reachable_address(address))
     }
 
-    /// The address by which the client reaches a node. One that is on this machine may tell only that.
+    /// Returns the address at which the client can reach a node. A wildcard address, or a loopback address for a remote
+    /// client, is replaced by the local address that the client connected to.
     pub(super) fn reachable_address(&self, address: &str) -> String {
         match address.parse::<SocketAddr>() {
             Ok(parsed)
@@ -41,7 +42,7 @@ impl SentinelClient {
     }
 }
 
-/// Spreads what differs in a few bits over all of them (the last steps of `SplitMix64`).
+/// The `SplitMix64` finalizer, which spreads small input differences over all bits.
 fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -74,7 +75,7 @@ mod tests {
         assert_eq!(client(1).choose_master(&nodes(&[])), None);
     }
 
-    /// Nodes of other builds have to find the same.
+    /// Nodes running different builds must compute the same assignment.
     #[test]
     fn master_assignment_is_stable_across_builds() {
         let all = nodes(&[1, 2, 3, 4, 5]);

@@ -1,4 +1,4 @@
-//! Tells a subscriber of `+switch-master` when its master is another one.
+//! Notifies a subscriber of `+switch-master` when its master changes.
 
 use tokio::sync::watch;
 
@@ -7,10 +7,10 @@ use super::assignment::SentinelClient;
 use super::monitor::{SentinelMonitor, Topology};
 use super::replies::split_host_port;
 
-/// The changes of a client's master.
+/// Watches for changes of one client's master.
 pub(in crate::redis) struct MasterWatcher {
     client: SentinelClient,
-    /// The master that the client knows of.
+    /// The master last reported to the client.
     master: String,
     topology: watch::Receiver<Topology>,
 }
@@ -21,11 +21,11 @@ impl MasterWatcher {
         Self { client, master: monitor.master_for(&client).await, topology }
     }
 
-    /// The next message. No change is lost if the future is dropped before it resolves.
+    /// Waits for the next `+switch-master` message. This method is cancel safe.
     pub(in crate::redis) async fn next(&mut self) -> String {
         loop {
             if self.topology.changed().await.is_err() {
-                // The node stops, and ends the connection.
+                // The node is stopping and will close the connection.
                 return std::future::pending().await;
             }
             let topology = self.topology.borrow_and_update();

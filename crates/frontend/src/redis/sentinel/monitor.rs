@@ -1,4 +1,4 @@
-//! Which nodes take Redis clients, as this node sees them. It looks only while somebody wants to know.
+//! Tracks which nodes accept Redis clients. The other nodes are polled only on demand or while there are subscribers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,32 +12,33 @@ use tokio::time::{Instant, timeout};
 
 use super::assignment::{NodeAddresses, SentinelClient};
 
-/// The time between two looks, while there are subscribers.
+/// The interval between polls while there are subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A client that asks waits so long for a new look. Some clients give up after 100 ms.
+/// How long a request waits for a new poll. Some clients time out after 100 ms.
 const POLL_WAIT_MAX: Duration = Duration::from_millis(50);
-/// A node that names itself lets the others answer first, if they are asked at the same time. go-redis stays with the
-/// first that answers, and if that froze together with its master, nobody would tell it.
+/// A node that returns itself as the master delays its reply, so that other nodes queried concurrently reply first.
+/// go-redis keeps using the first Sentinel that replies, and would miss the failover if that Sentinel froze together
+/// with its master.
 const SELF_AS_MASTER_DELAY: Duration = Duration::from_millis(30);
-/// If nothing is known yet, it waits for the whole look, so that all nodes give the same answer.
+/// How long a request waits if there is no usable poll result. It covers a whole poll, so that all nodes return the
+/// same master.
 const FIRST_POLL_WAIT_MAX: Duration = Duration::from_secs(1);
-/// A look that is not older is as good as a new one. Clients that lost their node all ask at once.
+/// A poll result up to this age is reused, because clients that lose their node all query at the same time.
 const FRESH_POLL_AGE_MAX: Duration = Duration::from_millis(100);
-/// What is known of the nodes is of no use after this time.
+/// A poll result older than this is discarded.
 const USABLE_POLL_AGE_MAX: Duration = Duration::from_secs(2);
-/// A node that is not known to serve in so many looks, one after the other, gets no clients. Once may happen to a busy
-/// one, and its clients should not move for that.
+/// A node is considered unavailable after this many consecutive failed polls. A busy node may fail one, which should
+/// not move its clients.
 const FAILED_POLLS_MAX: u32 = 2;
 
-/// All nodes that take Redis clients.
+/// This node's view of which nodes accept Redis clients.
 pub(in crate::redis) struct SentinelMonitor {
     node: Node,
-    /// Where clients reach this node.
+    /// This node's advertised Redis address.
     own_address: String,
     tracked: Mutex<BTreeMap<u64, TrackedNode>>,
-    /// How many nodes the cluster has.
     node_count: AtomicUsize,
-    /// When the last look ended.
+    /// The completion time of the last poll.
     last_poll_at: watch::Sender<Option<Instant>>,
     topology: watch::Sender<Topology>,
     poll_requested: Notify,
@@ -46,15 +47,15 @@ pub(in crate::redis) struct SentinelMonitor {
 #[derive(Debug)]
 struct TrackedNode {
     address: String,
-    /// The looks since it was last known to serve.
+    /// Number of consecutive polls in which the node was unresponsive or leaderless.
     failed_polls: u32,
 }
 
-/// What subscribers are told of.
+/// The cluster state that is published to subscribers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Topology {
     pub(super) available: NodeAddresses,
-    /// Without a leader, this node may be the one that is cut off.
+    /// Whether this node has a leader. If not, it may be the one that is partitioned.
     pub(super) has_leader: bool,
 }
 
@@ -65,14 +66,14 @@ impl SentinelMonitor {
         Self { node, own_address, tracked, node_count, last_poll_at, topology, poll_requested }
     }
 
-    /// Sends clients to this node, and looks at the others whenever somebody wants to know. Until the future is dropped.
+    /// Advertises this node to Redis clients and polls the other nodes on demand. Runs until the future is dropped.
     pub(in crate::redis) async fn run(&self) {
         self.node.set_redis_address(Some(self.own_address.clone()));
         loop {
             if self.topology.receiver_count() == 0 {
                 self.poll_requested.notified().await;
             } else {
-                // Either is a reason to look.
+                // Poll on request or when the interval elapses.
                 let _elapsed = timeout(POLL_INTERVAL, self.poll_requested.notified()).await;
             }
             let nodes = self.node.redis_nodes().await;
@@ -100,12 +101,12 @@ impl SentinelMonitor {
         self.last_poll_at.borrow().is_some_and(|at| !time_until(at + max_age).is_zero())
     }
 
-    /// The nodes that take clients now. There is at least one.
+    /// Returns the nodes that currently accept clients. The result is never empty.
     pub(super) async fn available_nodes(&self) -> NodeAddresses {
         if !self.has_polled_within(FRESH_POLL_AGE_MAX) {
             let mut last_poll_at = self.last_poll_at.subscribe();
             self.poll_requested.notify_one();
-            // If a node is silent, the look takes longer. Then the one before counts.
+            // An unresponsive node slows down the poll. On timeout, use the previous result.
             let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_WAIT_MAX } else { FIRST_POLL_WAIT_MAX };
             let _elapsed = timeout(max, last_poll_at.changed()).await;
         }
@@ -114,11 +115,11 @@ impl SentinelMonitor {
         } else {
             NodeAddresses::new()
         };
-        // This node answers, so it lives.
+        // Fall back to this node, which is evidently running.
         if tracked.is_empty() { BTreeMap::from([(self.node.id(), self.own_address.clone())]) } else { tracked }
     }
 
-    /// The address of the node for this client.
+    /// Returns the address of the node assigned to this client.
     pub(super) async fn master_for(&self, client: &SentinelClient) -> String {
         let available = self.available_nodes().await;
         let own_address = client.reachable_address(&self.own_address);
@@ -133,12 +134,11 @@ impl SentinelMonitor {
         self.node.id()
     }
 
-    /// How many nodes have to run.
     pub(super) fn quorum(&self) -> usize {
         self.node_count.load(Ordering::Relaxed) / 2 + 1
     }
 
-    /// What the nodes are, from now on.
+    /// Subscribes to topology changes and triggers a poll.
     pub(super) fn subscribe(&self) -> watch::Receiver<Topology> {
         let topology = self.topology.subscribe();
         self.poll_requested.notify_one();
@@ -146,7 +146,6 @@ impl SentinelMonitor {
     }
 }
 
-/// Notes what a look has shown.
 fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, RedisNodeState>) {
     tracked.retain(|node, _| nodes.contains_key(node));
     for (node, state) in nodes {

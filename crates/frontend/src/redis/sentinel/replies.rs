@@ -1,4 +1,4 @@
-//! The replies to `SENTINEL …`.
+//! Replies to the `SENTINEL` subcommands.
 
 use leasehold_redis::{Reply, SentinelCommand};
 
@@ -8,7 +8,7 @@ use super::monitor::SentinelMonitor;
 use crate::redis::errors::CommandError;
 
 impl SentinelMonitor {
-    /// Answers a client. It may not have logged in, so the answers have addresses and nothing else.
+    /// Handles a `SENTINEL` subcommand. The client may be unauthenticated, so replies must reveal only addresses.
     pub(in crate::redis) async fn handle_command(
         &self,
         client: &SentinelClient,
@@ -63,7 +63,7 @@ impl SentinelMonitor {
     }
 }
 
-/// A server, as Sentinel describes it.
+/// Describes a server in Sentinel's format.
 fn describe_server(name: &str, address: &str, flags: &str, extra: Vec<(&str, String)>) -> Reply {
     let (host, port) = split_host_port(address);
     let fields = [("name", name), ("ip", host), ("port", port), ("flags", flags)];
@@ -71,7 +71,7 @@ fn describe_server(name: &str, address: &str, flags: &str, extra: Vec<(&str, Str
     Reply::Map(fields.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
 }
 
-/// Host and port of an address. Clients get an IPv6 address without its brackets.
+/// Splits an address into host and port, removing the brackets from an IPv6 address.
 pub(super) fn split_host_port(address: &str) -> (&str, &str) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host.trim_start_matches('[').trim_end_matches(']'), port)

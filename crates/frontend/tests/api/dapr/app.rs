@@ -1,4 +1,4 @@
-//! An application that uses Dapr's lock API, over either transport.
+//! A test client for Dapr's lock API, over gRPC or HTTP.
 
 use std::net::SocketAddr;
 
@@ -15,29 +15,27 @@ use crate::server::{Server, with_timeout};
 
 pub(super) const STORE: &str = "lockstore";
 
-/// One port of Dapr's API, and the headers that the application sends.
+/// A Dapr endpoint and the headers that the application sends to it.
 #[derive(Debug, Clone)]
 pub(super) enum App {
     Grpc { address: SocketAddr, headers: Vec<(&'static str, String)> },
     Http { address: SocketAddr, headers: Vec<(&'static str, String)> },
 }
 
-/// Why a call failed.
 #[derive(Debug)]
 pub(super) enum CallError {
     Grpc(Status),
-    /// Status and body.
+    /// The status code and body.
     Http(u16, String),
 }
 
-/// An answer of HTTP.
 #[derive(Debug)]
 pub(super) struct HttpResponse {
     pub(super) status: u16,
     pub(super) body: String,
 }
 
-/// The options of a node with a store for all callers.
+/// Returns options with one store that is open to all clients.
 pub(super) fn options() -> FrontendOptions {
     options_with(DaprOptions { stores: vec![DaprStore::with_dev_defaults(STORE)], ..DaprOptions::default() })
 }
@@ -46,12 +44,12 @@ pub(super) fn options_with(dapr: DaprOptions) -> FrontendOptions {
     FrontendOptions { dapr, ..FrontendOptions::default() }
 }
 
-/// The same application over both transports.
+/// Returns a gRPC and an HTTP client for the same application.
 pub(super) fn grpc_and_http_apps(server: &Server) -> [App; 2] {
     [App::Grpc { address: server.client, headers: Vec::new() }, App::Http { address: server.http, headers: Vec::new() }]
 }
 
-/// Sends text as it stands, and reads all that comes.
+/// Sends a raw request and reads the response until EOF.
 pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> HttpResponse {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
@@ -74,10 +72,10 @@ pub(super) async fn get(address: SocketAddr, path: &str) -> HttpResponse {
     exchange(address, format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").as_bytes()).await
 }
 
-/// Waits until the node says that it is healthy, as applications do before they call.
+/// Waits until the node reports healthy, as applications do before their first call.
 pub(super) async fn wait_until_healthy(address: SocketAddr) {
     for path in ["/v1.0/healthz", "/v1.0/healthz/outbound"] {
-        // The node checks its health only now and then.
+        // The node updates its health status only periodically.
         let response = with_timeout(async {
             loop {
                 let response = get(address, path).await;
@@ -92,7 +90,7 @@ pub(super) async fn wait_until_healthy(address: SocketAddr) {
 }
 
 impl App {
-    /// With one more header.
+    /// Returns a copy that sends an additional header.
     pub(super) fn with_header(&self, name: &'static str, value: &str) -> Self {
         let mut app = self.clone();
         let (Self::Grpc { headers, .. } | Self::Http { headers, .. }) = &mut app;
@@ -176,7 +174,7 @@ impl App {
         self.unlock_in(STORE, resource, owner).await.unwrap()
     }
 
-    /// What the node says of itself, as its id.
+    /// Returns the `id` field of the metadata response.
     pub(super) async fn metadata_id(&self) -> Result<String, CallError> {
         match self {
             Self::Grpc { address, headers } => {
@@ -202,7 +200,7 @@ fn json_string(text: &str) -> String {
 }
 
 impl CallError {
-    /// Checks that the error is this one. Returns its message.
+    /// Asserts that the error has these codes, and returns its message.
     pub(super) fn assert_code(self, grpc: Code, http: u16, code: &str) -> String {
         match self {
             Self::Grpc(status) => {

@@ -1,4 +1,4 @@
-//! What Dapr asks of every lock component, and what its SDKs ask of a sidecar.
+//! Dapr's conformance requirements for lock components, and the sidecar behavior that its SDKs rely on.
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::dapr;
@@ -12,12 +12,12 @@ const SUCCESS: i32 = Status::Success as i32;
 const DOES_NOT_EXIST: i32 = Status::LockDoesNotExist as i32;
 const BELONGS_TO_OTHERS: i32 = Status::LockBelongsToOthers as i32;
 
-/// Tries until it gets the lock.
+/// Retries until the lock is acquired.
 async fn lock_when_free(app: &App, resource: &str, owner: &str) {
     with_timeout(async { while !app.try_lock(resource, owner, 60).await {} }).await;
 }
 
-/// Takes longer than 5 s: leases have to run out, over gRPC and over HTTP.
+/// Takes more than 5 s, because it waits for a lease to expire over both gRPC and HTTP.
 #[tokio::test]
 async fn conformance_cases_pass_over_grpc_and_http() {
     let server = Server::start_with(options()).await;
@@ -76,7 +76,7 @@ async fn body_accepts_all_protobuf_json_forms() {
     assert_eq!(exchange(server.http, &unlock).await.body, r#"{"status":0}"#);
 }
 
-/// An SDK sends this if its configured address ends in a slash.
+/// An SDK sends repeated slashes if its configured address ends in a slash.
 #[tokio::test]
 async fn repeated_slashes_in_path_are_collapsed() {
     let server = Server::start_with(options()).await;

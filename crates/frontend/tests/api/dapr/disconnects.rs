@@ -1,4 +1,4 @@
-//! Callers that do not wait for their answer.
+//! Clients that disconnect before they receive a response.
 
 use leasehold_proto::dapr;
 use leasehold_proto::dapr::dapr_client::DaprClient;
@@ -8,14 +8,14 @@ use tokio::net::TcpStream;
 use super::app::{STORE, get, options, post};
 use crate::server::{Server, with_timeout};
 
-/// Whether a call was given up, as the node counts it.
+/// Returns whether the metrics report an abandoned try-lock on this API.
 async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {
     let line = format!(r#"leasehold_calls_total{{door="{api}",call="try_lock",result="given_up",api="{api}"}}"#);
     get(server.http, "/metrics").await.body.contains(&line)
 }
 
-/// Without a leader, the node holds the call for some seconds. If the call ends at once, its handler was dropped, and
-/// with it the guard that gives an acquire up.
+/// Without a leader, the call would block for several seconds. If it ends immediately, its handler was dropped, along
+/// with the guard that cancels the acquire.
 #[tokio::test]
 async fn http_disconnect_cancels_call() {
     let server = Server::start_without_quorum(options()).await;
@@ -31,7 +31,7 @@ async fn http_disconnect_cancels_call() {
 async fn grpc_disconnect_cancels_call() {
     let server = Server::start_without_quorum(options()).await;
     let channel = server.channel();
-    // A call may be dropped before it has arrived. A later one is not.
+    // A call may be dropped before it reaches the server, so retry until one is counted.
     let calls = async {
         loop {
             let message = dapr::TryLockRequest {

@@ -1,4 +1,4 @@
-//! Every row of Dapr's table of errors, over both transports.
+//! Every row of Dapr's error table, over both transports.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tonic::Code;
 use super::app::{App, STORE, exchange, grpc_and_http_apps, options, options_with, post};
 use crate::server::Server;
 
-/// The arguments of a call, and what its error must contain.
+/// The arguments of a call, and the substrings that its error message must contain.
 struct ErrorCase {
     store: &'static str,
     resource: String,
@@ -45,7 +45,7 @@ async fn invalid_arguments_and_unknown_store_are_client_errors() {
     for app in grpc_and_http_apps(&server) {
         let malformed = (Code::InvalidArgument, 400, "ERR_MALFORMED_REQUEST");
         for seconds in [0, -1, i32::MIN] {
-            // The expiry is checked first, whatever else is wrong.
+            // The expiry is validated before any other field.
             let expiry = error_case(|it| {
                 (it.seconds, it.store, it.resource) = (seconds, "nowhere", String::new());
                 it.expected_parts = &["expiry_in_seconds"];
@@ -101,7 +101,7 @@ async fn invalid_body_returns_malformed_request() {
             assert!(message.contains(expected), "{message}");
         }
     }
-    // No body is a message of defaults.
+    // An empty body is parsed as the default message.
     let response = exchange(server.http, &post("/v1.0-alpha1/lock/lockstore", &[], "")).await;
     let error = super::app::CallError::Http(response.status, response.body);
     assert!(error.assert_code(Code::InvalidArgument, 400, "ERR_MALFORMED_REQUEST").contains("expiry_in_seconds"));

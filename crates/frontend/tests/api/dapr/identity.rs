@@ -1,4 +1,4 @@
-//! Which callers are accepted, and which application's locks a call means.
+//! Authentication of Dapr clients, and resolution of their app id.
 
 use leasehold_frontend::{AppIdSource, DaprListener, DaprOptions, DaprStore, DaprToken, KeyPrefix};
 use tonic::Code;
@@ -25,7 +25,7 @@ fn assert_unauthenticated<T: std::fmt::Debug>(result: Result<T, CallError>) {
     }
 }
 
-/// The holder of a lock, as clients see it.
+/// Returns the owner of a lock, as reported by the native API.
 async fn owner(server: &Server, name: &str) -> Option<String> {
     server.get(name).await.holders.first().map(|holder| holder.owner.clone())
 }
@@ -49,7 +49,7 @@ async fn api_token_is_required_when_configured() {
         assert!(app.with_header("dapr-api-token", "second-secret").try_lock(&resource, "o", 60).await);
         assert_eq!(app.with_header("dapr-api-token", "first-secret").unlock(&resource, "o").await, 0);
     }
-    // Health needs no token.
+    // Health checks need no token.
     wait_until_healthy(server.http).await;
     server.hold("native").await;
 }
@@ -125,7 +125,7 @@ async fn dedicated_listeners_serve_only_dapr_with_their_app_id() {
     assert!(billing_grpc.try_lock("r", "b", 60).await, "another app");
     assert_eq!(owner(&server, "lock||orders||r").await.as_deref(), Some("o"));
     assert_eq!(orders_http.metadata_id().await.unwrap(), "orders");
-    // The ports that serve everything belong to no application.
+    // The node's main listeners have no app id.
     let without_app_id = grpc_and_http_apps(&server)[0].try_lock_in(STORE, "r", "o", 60).await;
     assert!(without_app_id.unwrap_err().assert_code(Code::Internal, 500, "").contains("listener"));
 

@@ -1,4 +1,4 @@
-//! Dapr's lock API: the same behaviour over gRPC and over HTTP.
+//! Dapr's lock API, which must behave the same over gRPC and HTTP.
 
 mod app;
 mod conformance;

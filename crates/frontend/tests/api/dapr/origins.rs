@@ -1,4 +1,4 @@
-//! What web pages may ask of the HTTP port.
+//! Origin checks for browser requests to the HTTP port.
 
 use leasehold_frontend::FrontendOptions;
 

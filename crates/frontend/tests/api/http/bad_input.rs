@@ -1,4 +1,4 @@
-//! Requests in other forms than the documentation has them.
+//! Requests that deviate from the documented format.
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_platform::net::{Plaintext, Security};
@@ -68,7 +68,8 @@ async fn malformed_request_gets_specific_error() {
     }
 }
 
-/// A browser asks before a page of another site sends JSON, and lets it read the answer only if that names its origin.
+/// A browser sends a preflight request before cross-origin JSON, and exposes the response only if it allows the page's
+/// origin.
 #[tokio::test]
 async fn cors_allows_only_listed_origins() {
     let http_origins = vec!["https://locks.example.org".to_owned()];

@@ -1,4 +1,4 @@
-//! A program that sends JSON. Each answer is compared with what the node says of its API.
+//! An HTTP test client that validates responses against the OpenAPI spec.
 
 use std::net::SocketAddr;
 use std::sync::LazyLock;
@@ -10,7 +10,6 @@ use tokio::net::TcpStream;
 use super::schema::find_violation;
 use crate::server::{Server, with_timeout};
 
-/// What a node says of its API.
 pub(super) static OPENAPI_SPEC: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("../../../src/http/v1/openapi.json")).unwrap());
 
@@ -31,7 +30,7 @@ impl JsonResponse {
     }
 }
 
-/// A request as it stands on the wire. The node closes the connection after it.
+/// Builds a raw request with `Connection: close`.
 pub(super) fn request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head =
@@ -39,7 +38,7 @@ pub(super) fn request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// Sends bytes as they stand, and reads all that comes.
+/// Sends raw bytes and reads until EOF.
 async fn send(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
@@ -48,12 +47,12 @@ async fn send(address: SocketAddr, request: &[u8]) -> String {
     text
 }
 
-/// The head of an answer, in lower case.
+/// Sends a raw request and returns the status line and headers in lowercase.
 pub(super) async fn response_head(address: SocketAddr, request: &[u8]) -> String {
     send(address, request).await.split("\r\n\r\n").next().unwrap().to_lowercase()
 }
 
-/// The answer to a request that is sent as it stands.
+/// Sends a raw request and parses the JSON response.
 pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> JsonResponse {
     let text = send(address, request).await;
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text:?}"));
@@ -62,7 +61,7 @@ pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> JsonRespons
     JsonResponse { status, head: head.to_lowercase(), json }
 }
 
-/// A call of somebody who has a token, or none.
+/// Calls an endpoint with `token`, or anonymously if it is empty, and validates the response against the spec.
 pub(super) async fn call_as(server: &Server, token: &str, name: &str, body: &Value) -> JsonResponse {
     let header = if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
     let sent = request(&format!("POST /v1/{name}"), &header, body.to_string().as_bytes());
@@ -74,7 +73,6 @@ pub(super) async fn call_as(server: &Server, token: &str, name: &str, body: &Val
     response
 }
 
-/// What a `$ref` stands for.
 pub(super) fn resolve_ref(value: &'static Value) -> &'static Value {
     match value["$ref"].as_str() {
         Some(pointer) => OPENAPI_SPEC.pointer(pointer.trim_start_matches('#')).unwrap(),
@@ -86,19 +84,19 @@ pub(super) async fn call(server: &Server, name: &str, body: Value) -> JsonRespon
     call_as(server, "", name, &body).await
 }
 
-/// The answer to a call that must work.
+/// Calls an endpoint, asserts success and returns the body.
 pub(super) async fn call_ok(server: &Server, name: &str, body: Value) -> Value {
     let response = call(server, name, body).await;
     assert_eq!(response.status, 200, "{response:?}");
     response.json
 }
 
-/// A new id for each number.
+/// Returns a distinct hold id for each number.
 pub(super) fn id(number: u64) -> String {
     format!("{:016x}{number:016x}", 0xB0B_u64)
 }
 
-/// Asks for a lock for a minute.
+/// Builds a hold request with a TTL of one minute.
 pub(super) fn hold(number: u64, lock: &str) -> Value {
     json!({"id": id(number), "lock": lock, "ttl_ms": 60_000})
 }

@@ -1,4 +1,4 @@
-//! Events over HTTP.
+//! Watch events over HTTP.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use super::client::{OPENAPI_SPEC, call, call_ok, request};
 use super::schema::find_violation;
 use crate::server::{Server, with_timeout};
 
-/// A stream of events. Dropping it closes its connection.
+/// A server-sent event stream. Dropping it closes the connection.
 struct EventStream(BufReader<TcpStream>);
 
 impl EventStream {
-    /// Begins a stream. Returns it once it has begun.
+    /// Opens a stream and waits for its `started` event.
     async fn open(server: &Server, body: Value) -> Self {
         let mut stream = TcpStream::connect(server.http).await.unwrap();
         stream.write_all(&request("POST /v1/events", "", body.to_string().as_bytes())).await.unwrap();
@@ -38,7 +38,6 @@ impl EventStream {
         event
     }
 
-    /// The next event of a lock.
     async fn next_skipping_progress(&mut self) -> Value {
         loop {
             let event = self.next().await;
@@ -80,7 +79,7 @@ async fn stream_without_events_does_not_time_out() {
     let (idle_max, watch_progress) = (Duration::from_millis(100), Duration::from_millis(20));
     let server = Server::start_with(FrontendOptions { idle_max, watch_progress, ..FrontendOptions::default() }).await;
     let mut events = EventStream::open(&server, json!({"name": "a"})).await;
-    // An idle connection is closed after twice the bound.
+    // An idle connection would be closed after twice `idle_max`.
     for _ in 0..20 {
         assert_eq!(events.next().await["type"], "progress");
     }

@@ -1,11 +1,11 @@
-//! Holds over HTTP: the loop of docs/http.md.
+//! Holds over HTTP, following the client loop in docs/http.md.
 
 use serde_json::{Value, json};
 
 use super::client::{call, call_ok, hold, id};
 use crate::server::{Server, with_timeout};
 
-/// A request that waits in line.
+/// Builds a hold request that queues for the lock.
 fn waiting_hold(number: u64, lock: &str) -> Value {
     json!({"id": id(number), "lock": lock, "ttl_ms": 60_000, "wait_ms": 10_000})
 }

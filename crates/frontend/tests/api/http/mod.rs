@@ -1,4 +1,4 @@
-//! Leasehold's own API over HTTP.
+//! Leasehold's native HTTP API.
 
 mod bad_input;
 mod client;

@@ -1,4 +1,4 @@
-//! What a node says of its API.
+//! The OpenAPI spec that a node serves.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ async fn node_serves_openapi_spec_listing_all_endpoints() {
     assert_eq!(known.collect::<BTreeSet<_>>(), described);
 }
 
-/// The bodies are as a generated client would make them: each fits its schema, and so does the answer.
+/// Sends bodies like those of a generated client. Each request and response must match its schema.
 #[tokio::test]
 async fn requests_and_responses_match_openapi_spec() {
     let console_password = Some(Secret::from("sesame"));
@@ -55,7 +55,7 @@ async fn requests_and_responses_match_openapi_spec() {
         let response = call_as(&server, "sesame", name, body).await;
         assert_eq!(response.status, 200, "{name}: {response:?}");
     }
-    // The tests of events compare those.
+    // The events endpoint is validated by its own tests.
     let called: BTreeSet<String> = calls.iter().map(|(name, _)| format!("/v1/{name}")).collect();
     let described = OPENAPI_SPEC["paths"].as_object().unwrap().keys().filter(|path| !path.ends_with("events"));
     assert_eq!(called, described.cloned().collect());

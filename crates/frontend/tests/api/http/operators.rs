@@ -1,4 +1,4 @@
-//! Who may take locks from their holders over HTTP.
+//! Authorization of force-release and session close over HTTP.
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_platform::settings::Secret;
@@ -73,7 +73,7 @@ async fn admin_can_force_release_and_required_tokens_disable_password() {
     }
 }
 
-/// Below level 3, a cluster knows no tokens. So one that somebody has made up proves nothing.
+/// Below format level 3 a cluster does not support tokens, so an arbitrary token must not grant access.
 #[tokio::test]
 async fn token_is_rejected_at_level_without_access_control() {
     let server = ServerConfig { level_max: 2, ..ServerConfig::default() }.start().await;

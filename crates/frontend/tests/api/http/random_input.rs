@@ -1,4 +1,4 @@
-//! Whatever comes, a node answers, and goes on.
+//! A node must respond to arbitrary request bodies and keep running.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ const JSON_FRAGMENTS: [&str; 14] = [
     ",",
 ];
 
-/// A body with some changes that nobody meant.
+/// Returns a valid body with up to three random mutations.
 fn mutated_body(random: &mut StdRng) -> Vec<u8> {
     let mut body = BODIES.choose(random).unwrap().as_bytes().to_vec();
     for _ in 0..random.random_range(0..4) {
@@ -80,7 +80,7 @@ async fn mutated_bodies_never_cause_internal_error() {
             let mut stream = TcpStream::connect(server.http).await.unwrap();
             stream.write_all(&request(&format!("POST /v1/{call}"), "", &body)).await.unwrap();
             let mut line = String::new();
-            // Some bodies ask for a long wait. Their client gives up.
+            // Some bodies request a long wait, so give up after a short timeout.
             let Ok(read) = timeout(Duration::from_millis(200), BufReader::new(stream).read_line(&mut line)).await
             else {
                 continue;

@@ -1,4 +1,4 @@
-//! What locks, sessions and the cluster look like over HTTP.
+//! Reading locks, sessions and cluster status over HTTP.
 
 use serde_json::json;
 

@@ -1,12 +1,12 @@
-//! Compares JSON with a schema, as far as the description of the API needs it. It is stricter than the standard: a
-//! field that the schema does not name is a flaw.
+//! A minimal JSON Schema validator that covers what the OpenAPI spec uses. It is stricter than the standard, because a
+//! field that the schema does not list is a violation.
 
 use serde_json::{Map, Value};
 
-/// Words that say nothing of what is valid here.
+/// Keywords that this validator does not check.
 const IGNORED_KEYWORDS: [&str; 4] = ["description", "default", "maximum", "maxItems"];
 
-/// What is wrong with a value. None: nothing is.
+/// Returns the first violation of `schema`, or `None` if the value is valid.
 pub(super) fn find_violation(root: &Value, schema: &Value, value: &Value, path: &str) -> Option<String> {
     let schema = schema.as_object().unwrap_or_else(|| panic!("{path}: no schema: {schema}"));
     let mut violations = schema.iter().map(|(keyword, rule)| match (keyword.as_str(), rule) {

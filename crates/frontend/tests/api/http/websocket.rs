@@ -19,10 +19,10 @@ use crate::server::{Server, eventually, with_timeout};
 struct Socket(WebSocketStream<TcpStream>);
 
 impl Socket {
-    /// Fails with the status of a rejected upgrade.
+    /// Opens a WebSocket with extra headers. Returns the HTTP status if the upgrade is rejected.
     async fn open_with(server: &Server, headers: &str) -> Result<Self, u16> {
         let mut stream = TcpStream::connect(server.http).await.unwrap();
-        // The key and its hash are the example of RFC 6455.
+        // The key and its hash are the example from RFC 6455.
         let upgrade = format!(
             "GET /v1/connect HTTP/1.1\r\nhost: test\r\nconnection: keep-alive, Upgrade\r\nupgrade: WebSocket\r\n\
              sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n{headers}\r\n"
@@ -55,7 +55,7 @@ impl Socket {
         serde_json::from_str(with_timeout(self.0.next()).await.unwrap().unwrap().to_text().unwrap()).unwrap()
     }
 
-    /// The next responses, by number.
+    /// Reads at least `count` responses and returns them by request number.
     async fn responses(&mut self, count: usize) -> BTreeMap<u64, Value> {
         let mut responses = BTreeMap::new();
         while responses.len() < count {

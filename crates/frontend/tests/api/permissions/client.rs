@@ -1,4 +1,4 @@
-//! A client with one credential, which speaks every API.
+//! A test client that uses one credential with every API.
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
@@ -15,11 +15,11 @@ use tonic_prost::ProstCodec;
 use super::resp::{RespClient, Value};
 use crate::server::{Server, with_timeout};
 
-/// Its calls return `None` if they are denied, and panic on any other error.
+/// A client whose calls return `None` if they are denied, and panic on any other error.
 pub(super) struct Client<'a> {
     pub(super) server: &'a Server,
     pub(super) channel: Channel,
-    /// Empty: none.
+    /// Empty for an anonymous client.
     pub(super) token: String,
 }
 
@@ -32,14 +32,14 @@ impl<'a> Client<'a> {
         Self { server, channel: server.channel(), token: String::new() }
     }
 
-    /// Issues a token, and returns its client.
+    /// Issues a token and returns a client that uses it.
     pub(super) async fn with_new_token(server: &'a Server, name: &str, role: Role, namespace: &str) -> Self {
         let token = format!("lht_{name}");
         server.grant_access(name, &token, role, &[namespace]).await;
         Self { token, ..Self::anonymous(server) }
     }
 
-    /// The first response of a method such as `LockService/Get`.
+    /// Calls a method such as `LockService/Get` and returns its first response.
     pub(super) async fn try_grpc<A, B>(&self, method: &str, message: A) -> Result<B, Status>
     where
         A: Message + 'static,
@@ -68,7 +68,7 @@ impl<'a> Client<'a> {
         response.inspect_err(|status| assert!(is_denial(status.code()), "{method}: {status:?}")).ok()
     }
 
-    /// One operation on a `Connect` stream.
+    /// Sends one operation on a new `Connect` stream.
     pub(super) async fn stream(&self, operation: Asked) -> Option<Body> {
         let operations = vec![v1::Operation { id: 1, timeout_ms: 0, operation: Some(operation) }];
         let mut response: v1::ConnectResponse =
@@ -82,7 +82,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// A POST, or without a body a GET. Returns the response, or only its first line if it is a stream of events.
+    /// Sends a POST, or a GET if there is no body. Returns the response, or only its status line for an event stream.
     pub(super) async fn http(&self, path: &str, body: Option<serde_json::Value>) -> Option<String> {
         let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
         let token =
@@ -93,7 +93,7 @@ impl<'a> Client<'a> {
         stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
         let mut response = String::new();
         with_timeout(stream.read_line(&mut response)).await.unwrap();
-        // On a busy machine, a node may be not ready for a moment.
+        // On a busy machine, a node may briefly report that it is not ready.
         let status =
             response.split(' ').nth(1).map(|status| if (path, status) == ("/readyz", "503") { "200" } else { status });
         let status = status.unwrap().to_owned();
@@ -104,7 +104,7 @@ impl<'a> Client<'a> {
         (status == "200").then_some(response)
     }
 
-    /// One command on a new connection. A client whose `AUTH` fails sends it all the same.
+    /// Sends one command on a new connection, even if `AUTH` fails.
     pub(super) async fn redis(&self, words: &[&str]) -> Option<Value> {
         let mut redis = RespClient::connect_to(self.server).await;
         if !self.token.is_empty() {

@@ -19,7 +19,7 @@ const SECURITY_DOC: &str = include_str!("../../../../../docs/security.md");
 const TABLE_HEADER: &str =
     "| Operation | Calls | No valid token | Other namespace | `read` | `use` | `admin` | `admin` for `*` | Secret |";
 
-/// A row of the table.
+/// A row of the permission table.
 struct Row {
     operation: &'static str,
     calls: Vec<&'static str>,
@@ -60,7 +60,7 @@ fn permission_table_lists_every_call() {
     assert!(missing.is_empty(), "add {missing:?} to the table in docs/security.md, and to probes.rs");
 }
 
-/// Where the results of one client differ from its column.
+/// Returns the cases in which a client's results differ from its column of the table.
 async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
     let mut differences = Vec::new();
     for Row { operation, calls, cells } in table() {
@@ -102,7 +102,7 @@ async fn permissions_match_table_and_denied_calls_write_no_log_entry() {
         (3, Client::with_new_token(&server, "user", Role::Use, "default").await),
         (4, Client::with_new_token(&server, "admin", Role::Admin, "default").await),
         (5, Client::with_new_token(&server, "root", Role::Admin, "*").await),
-        // Over HTTP and Redis, it sends the secret as its token.
+        // Over HTTP and Redis, this client sends the secret as its token.
         (6, Client { server: &server, channel, token: secrets[0].line() }),
     ];
     server.change_access(ChangeAccess::Revoke { name: "revoked".into() }).await;

@@ -1,4 +1,4 @@
-//! For each call in the table of docs/security.md: a request that shows whether a client can use it.
+//! A probe for each call in the permission table of docs/security.md, which tests whether a client can use that call.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const UNLOCK: &str =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Api {
     Grpc,
-    /// An operation on a `Connect` stream. Calls that are no such operation are sent as for [`Self::Grpc`].
+    /// An operation on a `Connect` stream. Calls without a stream equivalent fall back to [`Self::Grpc`].
     Stream,
     Http,
     Redis,
@@ -38,24 +38,24 @@ impl Api {
     }
 }
 
-/// One call of one client, on a lock and a session of its own in the namespace `default`.
+/// One call by one client, on its own lock and session in the `default` namespace.
 pub(super) struct Probe<'a> {
     pub(super) client: &'a Client<'a>,
-    /// The first of these that is allowed to acquires what the call is aimed at.
+    /// Candidates for setting up the lock or session that the call targets. The first one with permission is used.
     pub(super) holders: &'a [&'a Client<'a>],
     pub(super) api: Api,
-    /// Whether limits are those of the cluster.
+    /// Whether limit calls target the cluster instead of the namespace.
     pub(super) is_cluster_wide: bool,
     pub(super) number: u64,
 }
 
-/// A number that no other probe has.
+/// Returns a unique probe number.
 pub(super) fn next_number() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Sends a request of `LockService` by the API of a probe.
+/// Sends a `LockService` request through the probe's API.
 macro_rules! send {
     ($probe:ident, $method:literal, $variant:ident, $request:expr) => {
         if $probe.api == Api::Stream {
@@ -70,7 +70,7 @@ macro_rules! send {
 }
 
 impl Probe<'_> {
-    /// Whether the call had its effect, or returned what it asked for.
+    /// Returns whether the call took effect or returned the requested data.
     pub(super) async fn succeeds(&self, call: &str) -> bool {
         let succeeded = match self.api {
             Api::Grpc | Api::Stream => Box::pin(self.call_lock_service(call)).await,
@@ -80,7 +80,7 @@ impl Probe<'_> {
         succeeded.unwrap_or(false)
     }
 
-    /// The lock of this probe, as Dapr names it.
+    /// Returns the probe's lock name, in the form that the Dapr API uses.
     fn lock_name(&self) -> String {
         format!("lock||app||{}", self.number)
     }
@@ -189,7 +189,7 @@ impl Probe<'_> {
         let client = self.client;
         let namespace = if self.is_cluster_wide { "" } else { "default" }.to_owned();
         let (store_name, resource_id, lock_owner) = (STORE.to_owned(), self.number.to_string(), OWNER.to_owned());
-        // A single node cannot carry out changes of the cluster, so only the check of the permission counts.
+        // A single node cannot perform membership or leadership changes, so only the permission check matters.
         let is_permitted = |result: Result<(), tonic::Status>| !result.is_err_and(|status| is_denial(status.code()));
         let method = format!("ClusterService/{call}");
         Some(match call {
@@ -268,7 +268,8 @@ impl Probe<'_> {
         Some(self.client.http(&path, body).await?.contains(expected))
     }
 
-    /// A token for another namespace succeeds in that one, which does not count.
+    /// Probes a Redis command. A token for another namespace operates in that namespace, which does not count as
+    /// success.
     async fn call_redis(&self, call: &str) -> Option<bool> {
         let (client, name) = (self.client, self.lock_name());
         if !["PING", "SET"].contains(&call) {

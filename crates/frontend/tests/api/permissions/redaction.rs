@@ -38,7 +38,7 @@ async fn deadlock_cycle_hides_unreadable_namespaces_and_client_ids() {
     assert_eq!(steps(&hold(&narrow, 6, "ann", ("open", "y")).await), ["ann y", "(hidden) (hidden)", "cleo x"]);
     assert_eq!(steps(&hold(&wide, 7, "ann", ("open", "y")).await), ["ann y", "bob merger", "cleo x"]);
 
-    // Holders and waiters have actors, too. One process has the same pseudonym everywhere.
+    // Holders and waiters also have actors. A process has the same pseudonym everywhere.
     let lock = async |client: &Client<'_>, namespace: &str, name: &str| {
         let get = v1::GetRequest { namespace: namespace.into(), name: name.into(), stale: false };
         client.grpc::<_, v1::GetResponse>("LockService/Get", get).await.unwrap().lock.unwrap()

@@ -1,4 +1,4 @@
-//! `leasehold access locks`.
+//! `leasehold access locks`: lists the locks that a principal holds.
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::connectivity;

@@ -1,4 +1,4 @@
-//! `leasehold access …`: who may use the cluster, and what for.
+//! `leasehold access …`: manages principals, their roles and their access tokens.
 
 mod locks;
 mod parse;
@@ -28,7 +28,7 @@ pub(crate) struct GrantArgs {
     #[arg(value_parser = parse::principal_name)]
     name: String,
     /// Namespaces the token can access, comma-separated: a name, a prefix ('billing*'), or all ('*')
-    // Remarks on the namespace of other verbs do not belong here, so the id is another one.
+    // Use a different id, so that the warnings for the `namespace` argument of other subcommands do not apply.
     #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = parse::namespace_patterns)]
     namespaces: Vec<NamespacePatterns>,
     /// Role to grant in the selected namespaces
@@ -73,17 +73,17 @@ pub(crate) struct RotateArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints for a new token.
+/// The JSON output for a new token.
 #[derive(Debug, Serialize)]
 struct TokenJson<'a> {
     name: &'a str,
     token: &'a str,
 }
 
-/// What `access ls -o json` prints.
+/// The JSON output of `access ls`.
 #[derive(Debug, Serialize)]
 struct AccessJson<'a> {
-    /// Whether callers without a token are refused.
+    /// Whether anonymous clients are rejected.
     required: bool,
     callers: Vec<PrincipalJson<'a>>,
 }
@@ -93,9 +93,9 @@ struct PrincipalJson<'a> {
     name: &'a str,
     role: String,
     namespaces: &'a [String],
-    /// 2 during a rotation; 0 for a password that was revoked.
+    /// The number of valid tokens: 2 during a rotation, and 0 for a revoked password.
     tokens: u32,
-    /// Whether it is a password of a node's config file.
+    /// Whether the credential is a password from a node's config file.
     configured: bool,
     age_ms: u64,
 }
@@ -107,7 +107,7 @@ impl<'a> From<&'a AccessEntry> for PrincipalJson<'a> {
     }
 }
 
-/// What `-o json` prints after a change without a new token.
+/// The JSON output of `access revoke`.
 #[derive(Debug, Serialize)]
 struct RevokedJson<'a> {
     revoked: &'a str,
@@ -182,7 +182,7 @@ pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Prints a new token alone, so that it can go into a file.
+/// Prints a new token. In table format, stdout gets only the token, so that it can be redirected to a file.
 fn print_token(token: &AccessToken, name: &str, format: Format) -> Result<Exit, Failure> {
     match format {
         Format::Json => {
@@ -214,7 +214,8 @@ async fn change_access(options: &ClientOptions, change: AccessChange) -> Result<
     }
 }
 
-/// Does the same with a token that nobody has seen yet.
+/// Like `change_access`, for a change that adds a token. If the outcome is unknown, warns that the token may have been
+/// issued but cannot be retrieved.
 async fn register_token(options: &ClientOptions, token_change: AccessChange, name: &str) -> Result<(), Failure> {
     let changed = change_access(options, token_change).await;
     if changed.as_ref().is_err_and(|failure| failure.outcome_unknown) {
@@ -231,7 +232,6 @@ fn role_name(entry: &AccessEntry) -> String {
     strip_enum_prefix(entry.role().as_str_name(), "ACCESS_ROLE_")
 }
 
-/// How a caller shows who it is.
 fn credential_text(entry: &AccessEntry) -> String {
     match (entry.configured, entry.tokens) {
         (true, 0) => "revoked password".to_owned(),

@@ -1,4 +1,4 @@
-//! Names, namespaces and roles as people write them.
+//! Lenient parsers for principal names, namespace patterns and roles.
 
 use std::ffi::OsStr;
 
@@ -9,7 +9,7 @@ use leasehold_cli::output::printable;
 use leasehold_client::{AccessEntry, AccessRole};
 use leasehold_platform::settings;
 
-/// How many letters a name may be away from the one that is meant.
+/// The maximum edit distance for a "did you mean" suggestion.
 const EDIT_DISTANCE_MAX: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -32,7 +32,7 @@ impl From<Role> for AccessRole {
     }
 }
 
-/// Reads one of several words, also with quotes and blanks around it.
+/// Parses an enum value, ignoring surrounding quotes and whitespace.
 #[derive(Debug, Clone)]
 pub(super) struct LenientEnumParser<E: ValueEnum + Clone + Send + Sync + 'static>(EnumValueParser<E>);
 
@@ -53,11 +53,11 @@ impl<E: ValueEnum + Clone + Send + Sync + 'static> TypedValueParser for LenientE
     }
 }
 
-/// Some namespaces, or how their names begin.
+/// Namespace names, or prefixes followed by `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NamespacePatterns(pub(super) Vec<String>);
 
-/// Reads a list with commas.
+/// Parses a comma-separated list of namespace patterns.
 pub(super) fn namespace_patterns(text: &str) -> Result<NamespacePatterns, String> {
     let list = settings::clean_list(text).map_err(|error| error.to_string())?;
     if list.is_empty() {
@@ -66,19 +66,19 @@ pub(super) fn namespace_patterns(text: &str) -> Result<NamespacePatterns, String
     Ok(NamespacePatterns(list.split(',').map(str::to_owned).collect()))
 }
 
-/// Reads the name of a caller.
+/// Parses a principal name, stripping surrounding quotes and whitespace.
 pub(super) fn principal_name(text: &str) -> Result<String, String> {
     let name = settings::clean(text).map_err(|error| error.to_string())?.text;
     if name.is_empty() { Err("is empty: specify the name of a principal".to_owned()) } else { Ok(name) }
 }
 
-/// Finds the caller that is meant.
+/// Finds the principal with exactly this name. The error suggests the closest match.
 pub(super) fn find_principal(known: &[AccessEntry], name: &str) -> Result<String, Failure> {
     let names = || known.iter().map(|entry| entry.name.as_str());
     if names().any(|known| known == name) {
         return Ok(name.to_owned());
     }
-    // Another letter case may mean somebody else, who would lose all locks.
+    // Only suggest a case-insensitive match: it may be a different principal, which would lose all its locks.
     let wanted = name.to_lowercase();
     let distance = |known: &&str| strsim::damerau_levenshtein(&known.to_lowercase(), &wanted);
     let nearest = names().min_by_key(distance).filter(|known| distance(known) <= EDIT_DISTANCE_MAX);

@@ -1,4 +1,4 @@
-//! `leasehold access require`: whether callers need a token, and who would be shut out.
+//! `leasehold access require`: turns mandatory authentication on or off, or reports what it would reject.
 
 use std::collections::BTreeMap;
 
@@ -36,23 +36,22 @@ pub(crate) struct RequireArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct RequiredJson {
     required: bool,
 }
 
-/// What `--dry-run -o json` prints.
+/// The JSON output of `--dry-run`.
 #[derive(Debug, Serialize)]
 struct DryRunJson<'a> {
-    /// Whether tokens could be required now.
+    /// Whether `access require on` would succeed now.
     possible: bool,
-    /// Leases and sessions of the whole cluster that belong to nobody.
+    /// The number of leases and sessions in the cluster that were created anonymously.
     anonymous_leases: u64,
     /// Legacy alias for `anonymous_leases`.
     leases_of_nobody: u64,
     nodes: Vec<AnonymousUsageJson<'a>>,
-    /// Nodes that did not answer.
+    /// Nodes that did not respond.
     unreachable_nodes: &'a [u64],
     /// Legacy alias for `unreachable_nodes`.
     not_asked: &'a [u64],
@@ -61,9 +60,9 @@ struct DryRunJson<'a> {
 #[derive(Debug, Serialize)]
 struct AnonymousUsageJson<'a> {
     node: u64,
-    /// How long it has counted: since its start.
+    /// The period that the counts cover, which is the node's uptime.
     counted_ms: u64,
-    /// Calls without a token, by door.
+    /// The number of anonymous calls per API.
     calls: BTreeMap<&'a str, u64>,
 }
 
@@ -103,15 +102,14 @@ pub(in crate::commands) async fn run(args: RequireArgs) -> Result<Exit, Failure>
     Ok(Exit::Ok)
 }
 
-/// What callers without a token do.
+/// The anonymous usage of the whole cluster.
 struct AnonymousUsage {
-    /// By node.
     by_node: BTreeMap<u64, UnnamedUse>,
     unreachable_nodes: Vec<u64>,
 }
 
 impl AnonymousUsage {
-    /// Asks all nodes, because each counts its own calls.
+    /// Queries every node, because each one counts only its own calls.
     async fn collect(options: &ClientOptions) -> Result<Self, Failure> {
         let status = match cluster_status(options).await {
             Ok(status) => status,
@@ -132,7 +130,7 @@ impl AnonymousUsage {
         for response in responses.await {
             match response {
                 Ok(response) => by_node.extend(response.unnamed.map(|usage| (usage.node_id, usage))),
-                // It may not be reachable from here.
+                // The node may be unreachable from this machine.
                 Err(Error::Unavailable { .. }) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -3,7 +3,7 @@
 //! A log file can contain anything, so only lines of a known kind are kept. Collectors add prefixes and wrap lines in
 //! JSON, so a kind is recognized anywhere in the line.
 
-/// The modules whose lines have no lock names or values at the level INFO and above.
+/// Modules whose log lines contain no lock names or values at level INFO and above.
 const NODE_TARGETS: [&str; 6] = [
     "leasehold::",
     "leasehold_consensus::",
@@ -12,22 +12,20 @@ const NODE_TARGETS: [&str; 6] = [
     "leasehold_state_machine::",
     "openraft::",
 ];
-/// Parts of systemd's lines, and of the first line of a panic. The panic's message is on the next line.
+/// Substrings of systemd's messages and of the first line of a panic. The panic message itself is on the next line.
 const PROCESS_EVENT_MARKERS: [&str; 3] = ["leasehold.service: ", "leasehold.service - ", " panicked at "];
-/// Settings and fields that name a namespace or a client, in lower case.
+/// Lowercase names of settings and fields that identify a namespace or a client.
 const NAME_FIELDS: [&str; 7] =
     ["namespace", "passwords", "app_id", "app-id", "dapr_store", "dapr-store", "dapr.tokens"];
 
-/// Where a log comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogSource {
-    /// The journal of the node's unit.
+    /// The journal of the node's systemd unit.
     NodeJournal,
     /// A file, which can also contain the output of clients.
     Unknown,
 }
 
-/// What a line can contain.
 #[derive(Debug, PartialEq, Eq)]
 enum Sensitivity {
     Safe,
@@ -59,7 +57,7 @@ fn classify_line(line: &str, source: LogSource) -> Sensitivity {
     }
     let is_audit = words.windows(2).any(|pair| pair == ["target", "audit"]);
     let is_node_event = has_word(&["INFO", "WARN", "ERROR"]) && contains(line, &NODE_TARGETS);
-    // A node prints why it cannot start in this form. Client commands use it too, with lock names.
+    // A node prints startup errors in this form. Client commands use it too, and their messages contain lock names.
     let is_message = line.starts_with("leasehold: ") || line.contains("]: leasehold: ");
     if is_audit || (is_message && source == LogSource::Unknown) {
         Sensitivity::MayContainNames

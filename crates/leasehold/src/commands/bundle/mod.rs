@@ -1,6 +1,7 @@
-//! `leasehold debug bundle`: one file for a bug report.
+//! `leasehold debug bundle`: creates an archive to attach to a bug report.
 //!
-//! Only settings, log lines and pages that are known to be harmless are copied. Whatever goes into the file passes [`Redactor`] as well.
+//! Only settings, log lines and HTTP responses that are known to be safe are copied. Everything also passes through
+//! [`Redactor`].
 
 mod log_filter;
 mod logs;
@@ -22,7 +23,7 @@ use leasehold_platform::settings::display_path;
 
 use self::redact::Redactor;
 
-/// What the program cannot find by itself.
+/// Help text that describes the bundle's contents and how to add logs from other machines.
 pub(crate) const HELP: &str = "\
 Works while nodes are down and while the cluster has no leader. The bundle contains versions, this machine's settings, \
 the status and metrics of each node, and logs. It contains no secrets, tokens, passwords, keys or lock values, \
@@ -55,7 +56,6 @@ pub(crate) struct BundleArgs {
     reach: ConnectionArgs,
 }
 
-/// A file in the bundle.
 struct BundleFile {
     name: String,
     text: String,
@@ -89,7 +89,7 @@ pub(super) async fn run(args: BundleArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// This program, and the system below it.
+/// Returns the versions of this binary, the OS and the kernel.
 fn version_text() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let release = read("/etc/os-release");

@@ -1,4 +1,5 @@
-//! What the nodes report. Each is asked by itself: while there is no leader, their answers differ.
+//! Collects status and metrics from the nodes. Each node is queried separately, because their responses differ while
+//! there is no leader.
 
 use std::io;
 use std::time::Duration;
@@ -13,19 +14,18 @@ use tokio::time::timeout;
 
 use super::BundleFile;
 
-/// How long a node may take for an answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
-/// All answer without TLS.
+/// These pages are served over plaintext even if the node requires TLS.
 const HTTP_PAGES: [&str; 3] = ["metrics", "readyz", "version"];
-/// A node's version and metrics pages contain these.
+/// Strings in the version and metrics pages that identify a Leasehold node.
 const NODE_MARKERS: [&str; 2] = [r#"{"name":"leasehold","#, "\nleasehold_build_info{"];
-/// How far the usual HTTP port is above the usual client port.
+/// The offset of the default HTTP port from the default client port.
 const HTTP_PORT_OFFSET: u16 = 2;
 
-/// Asks the nodes of `options`, and all others that they name.
+/// Queries the endpoints in `options` and all other nodes listed in their responses.
 pub(super) async fn collect(options: &ClientOptions, http: &[String]) -> Vec<BundleFile> {
-    // No node has such an address, and it may begin with a password.
+    // Skip addresses that may contain credentials. They cannot be node addresses anyway.
     let is_address = |address: &&String| !address.contains('@') && !contains_credential(address);
     let mut nodes: Vec<String> = options.endpoints.iter().filter(is_address).cloned().collect();
     let mut responses = fetch_statuses(options, &nodes).await;
@@ -50,7 +50,7 @@ pub(super) async fn collect(options: &ClientOptions, http: &[String]) -> Vec<Bun
     files.into_iter().chain(pages.into_iter().flatten()).collect()
 }
 
-/// Fetches the pages of a node. The port is a guess, and the responses of another service are not copied.
+/// Fetches `HTTP_PAGES` from a node. The port may be a guess, so response bodies from any other service are omitted.
 async fn fetch_pages(options: &ClientOptions, address: &str) -> Vec<BundleFile> {
     let responses = join_all(HTTP_PAGES.map(|page| http_get(options, address, page))).await;
     let is_node =
@@ -58,7 +58,7 @@ async fn fetch_pages(options: &ClientOptions, address: &str) -> Vec<BundleFile> 
     let to_file = |(page, response): (&str, Result<String, String>)| {
         let text = match response {
             Ok(response) => {
-                // A proxy may add headers with cookies.
+                // Drop the headers, because a proxy may have added cookies.
                 let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
                 let status = head.split(' ').nth(1).and_then(|status| status.parse::<u16>().ok());
                 let status = status.map_or("no HTTP response".to_owned(), |status| format!("HTTP {status}"));

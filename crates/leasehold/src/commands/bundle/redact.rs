@@ -1,16 +1,16 @@
-//! Removes secrets, and namespace labels unless they are asked for.
+//! Redacts secrets and, unless `--with-names` is set, namespace labels.
 
 use std::borrow::Cow;
 
 use leasehold_platform::settings::contains_credential;
 
-/// In the place of what was removed.
 const PLACEHOLDER: &str = "(removed)";
-/// A shorter secret would also match harmless text. No setting that holds one is copied.
+/// Shorter secrets would also match harmless text, so they are not searched for. Settings that hold a secret are never
+/// copied anyway.
 const SECRET_BYTES_MIN: usize = 4;
 
 pub(super) struct Redactor {
-    /// The longest first, because one may contain another.
+    /// Sorted longest first, because one secret may contain another.
     secrets: Vec<String>,
     with_names: bool,
 }
@@ -53,7 +53,7 @@ impl Redactor {
     }
 }
 
-/// What follows the value of a label, from its quote on.
+/// Returns the rest of `text`, starting at the closing quote of the label value.
 fn skip_label_value(text: &str) -> &str {
     let mut is_escaped = false;
     let end = text.find(|c| {

@@ -1,4 +1,4 @@
-//! The settings of nodes on this machine: of running ones, the environment, and config files.
+//! Collects the settings on this machine from running nodes, the environment and config files.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use toml::{Table, Value};
 
 const CONFIG_PATH_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLE_PREFIX: &str = "leasehold-";
-/// Those whose values are copied. Of all others, the file says only that they are set.
+/// Settings whose values are copied. For all others, the bundle records only that they are set.
 const SAFE_SETTINGS: [&str; 27] = [
     "advertise",
     "bootstrap",
@@ -40,20 +40,20 @@ const SAFE_SETTINGS: [&str; 27] = [
     "redis.set-without-ttl",
     "tls-names",
 ];
-/// Keys of this table are copied if their value is a number, a size, a duration or a boolean. A line that is appended to
-/// a config file often ends up in it by mistake.
+/// Keys in this table are copied only if their value is a number, a size, a duration or a boolean, because a line
+/// appended to a config file often ends up in this table by mistake.
 const TUNING_PREFIX: &str = "tuning.";
-/// What the name of a setting has that holds a secret, or names its file.
+/// A setting whose name contains one of these holds a secret or the path to one.
 const SECRET_KEYWORDS: [&str; 4] = ["password", "secret", "token", "tls-key"];
 
 #[derive(Default)]
 pub(super) struct CollectedSettings {
-    /// For the bundle.
+    /// The contents of `settings.txt` in the bundle.
     pub(super) text: String,
-    /// Texts that must not appear in any part of it.
+    /// Strings that must not appear anywhere in the bundle.
     pub(super) secrets: Vec<String>,
     config_files: BTreeSet<PathBuf>,
-    /// The working directory of the process whose settings are being read. Empty: that of this process.
+    /// The working directory of the process whose settings are being read. Empty for this process.
     working_dir: PathBuf,
 }
 
@@ -82,7 +82,7 @@ impl CollectedSettings {
         let _infallible = writeln!(self.text, "\n# {source}");
     }
 
-    /// Adds a running node. Others than root see only their own processes' environment.
+    /// Adds the settings of a process if it is a node. Only root can read the environment of another user's process.
     fn add_process(&mut self, proc_dir: &Path) {
         let read = |name: &str| fs::read(proc_dir.join(name)).unwrap_or_default();
         let texts = |bytes: Vec<u8>| {
@@ -124,7 +124,7 @@ impl CollectedSettings {
         self.add_heading(&format!("config file {}", display_path(path)));
         match read_text(path).map(|text| text.parse::<Table>()) {
             Ok(Ok(table)) => self.add_table("", &table),
-            // The error would show the line.
+            // Omit the parse error, because it quotes the line.
             Ok(Err(_)) => self.add_heading("not valid TOML"),
             Err(error) => self.add_heading(&error),
         }
@@ -146,21 +146,22 @@ impl CollectedSettings {
     }
 
     fn add_setting(&mut self, key: &str, value: &str) {
-        // The flags and variables of the table "redis" have a dash.
+        // Normalize flag and variable names, such as `redis-listen`, to the config key, `redis.listen`.
         let name = key.to_lowercase().replace('_', "-").replace("redis-", "redis.");
         let is_confidential = |part: &str| SECRET_KEYWORDS.iter().any(|word| part.contains(word));
         let is_quantity = value.starts_with(|c: char| c.is_ascii_digit()) || value.parse::<bool>().is_ok();
         let is_tuning = name.starts_with(TUNING_PREFIX) && is_quantity && !is_confidential(&name);
         // A URL can have a password before the @.
         let is_safe = (SAFE_SETTINGS.contains(&name.as_str()) || is_tuning) && !value.contains('@');
-        // A key in a table of passwords may itself be one, in a file that the node rejects.
+        // Truncate the key after its first secret part: in a malformed config file, a key in a password table may
+        // itself be a password.
         let parts: Vec<&str> = name.split('.').collect();
         let shown = parts.split_inclusive(|part| is_confidential(part)).next().unwrap_or_default().join(".");
         let _infallible = writeln!(self.text, "{shown} = {}", if is_safe { value } else { "(set)" });
         let path = self.working_dir.join(value);
         if name == "config" {
             self.config_files.insert(path);
-        // Beside a password stand the names of its user and namespace.
+        // Check only the last part, because a password entry also has a user and a namespace, which are not secret.
         } else if parts.last().is_some_and(|last| is_confidential(last)) {
             // Reading a pipe could block.
             let content = path.is_file().then(|| read_text(&path).ok()).flatten();

@@ -1,7 +1,7 @@
-//! `leasehold cluster can-stop`: whether the quorum survives the stop of a node.
+//! `leasehold cluster can-stop`: checks whether a node can stop without a loss of quorum.
 //!
-//! The Helm chart runs it as a `preStop` hook. Kubernetes ignores the exit code and stops the node once the command
-//! ends, so `--wait` must outlast short disturbances, and must end early if waiting protects nothing.
+//! The Helm chart runs this command as a `preStop` hook. Kubernetes ignores the exit code and stops the node once the
+//! command exits, so `--wait` must outlast brief disruptions, but give up early if waiting cannot help.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quor
      wait fails at once in a cluster of fewer than three nodes, and after 20s in which there is no quorum or all \
      remaining nodes are waiting to stop.";
 
-/// How long waiting must be futile before it ends. By then an election is over, and the queue entries of nodes that
-/// have already restarted have expired.
+/// How long to keep waiting while there is no quorum or all nodes are stopping. This is long enough for an election to
+/// finish, and for the queue entries of restarted nodes to expire.
 const FUTILE_WAIT_TIMEOUT: Duration = stop_queue::TTL.saturating_add(Duration::from_secs(5));
 
 #[derive(Debug, clap::Args)]
@@ -44,14 +44,13 @@ enum Verdict {
     Safe,
     /// The quorum needs the node until another one recovers.
     NeededForQuorum,
-    /// The quorum needs the node, but all of its nodes are waiting to stop.
+    /// The quorum needs the node, but all healthy voters are waiting to stop.
     AllStopping,
     /// The cluster has fewer than three nodes.
     ClusterTooSmall,
     Unavailable,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct CanStopJson<'a> {
     can_stop: bool,
@@ -131,7 +130,7 @@ impl StopCheck {
             }
             StoppingNodes::default()
         });
-        // Read after the queue, so that a node that stops meanwhile appears in at least one of them.
+        // Read the status after the queue, so that a node that stops in between shows up in at least one of them.
         match quorum::fetch_status(&self.options).await? {
             Ok(status) => evaluate(&status, node, &stopping),
             Err(reason) => unavailable(reason),
@@ -172,7 +171,7 @@ mod tests {
     use super::Verdict::{AllStopping, ClusterTooSmall, NeededForQuorum, Safe, Unavailable};
     use super::*;
 
-    /// The verdict for node 2, with `queue` in the order in which its nodes were queued.
+    /// Returns the verdict for node 2. `queue` lists the stopping nodes in queue order.
     fn verdict(applied: &[u64], failures_tolerated: Option<u32>, queue: &[u64]) -> Verdict {
         let ahead = queue.iter().copied().take_while(|id| *id != 2).collect();
         evaluate(&quorum::example_status(applied, failures_tolerated), 2, &StoppingNodes { ahead, all: queue.to_vec() })

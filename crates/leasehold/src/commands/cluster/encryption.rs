@@ -1,14 +1,14 @@
-//! What `leasehold cluster status` says of encryption.
+//! The lines of `cluster status` about TLS and cluster secrets.
 
 use leasehold_client::NodeStatus;
 use leasehold_json::SecretRotation;
 
 use super::group_nodes_by;
 
-/// Stands for a certificate of an own authority, in the place of a secret's name.
+/// Reported instead of a secret's name by a node that uses a certificate from a custom CA.
 const CUSTOM_CERTIFICATE: &str = "own";
 
-/// What is encrypted. None if no node has TLS, and none can be reached from elsewhere.
+/// Summarizes which nodes use TLS. Returns `None` if none does and all have loopback addresses.
 pub(super) fn encryption_summary(nodes: &[NodeStatus]) -> Option<String> {
     let groups = group_nodes_by(nodes, |node| node.encryption.as_str());
     if groups.keys().all(|encryption| *encryption == "required") {
@@ -27,7 +27,8 @@ pub(super) fn encryption_summary(nodes: &[NodeStatus]) -> Option<String> {
     Some(groups.iter().filter_map(describe).collect::<Vec<_>>().join("; "))
 }
 
-/// Which node uses and trusts which secret, and whether the next round may begin. None if no node has a secret.
+/// Summarizes which secrets each node uses and trusts, and whether the next rotation step can begin. Returns `None` if
+/// no node has a secret.
 pub(super) fn secrets_summary(nodes: &[NodeStatus]) -> Option<String> {
     if nodes.iter().flat_map(|node| &node.secrets).all(|secret| secret == CUSTOM_CERTIFICATE) {
         return None;
@@ -72,7 +73,7 @@ mod tests {
         assert_eq!(mixed, "no TLS: node 2; plaintext also allowed: nodes 1, 4");
     }
 
-    /// Nodes with these secrets. `-` is down, and `?` is of a build that does not tell them.
+    /// Builds one node per item. `-` is a node that is down, and `?` is one whose build does not report its secrets.
     fn nodes_with_secrets(secrets: &[&str]) -> Vec<NodeStatus> {
         let node = |(id, secrets): (u64, &&str)| {
             let known = secrets.split(' ').filter(|name| !["-", "?"].contains(name)).map(str::to_owned).collect();

@@ -1,10 +1,10 @@
-//! The next step of an upgrade, for `cluster status` and `cluster raise-level`.
+//! Suggests the next step of an upgrade, for `cluster status` and `cluster raise-level`.
 
 use leasehold_client::StatusResponse;
 
 use super::group_nodes_by;
 
-/// None if no reachable node supports a higher format level than the current one.
+/// Returns `None` if no reachable node supports a higher format level than the current one.
 pub(super) fn upgrade_advice(status: &StatusResponse) -> Option<String> {
     let by_level = group_nodes_by(&status.nodes, |node| node.level_max);
     let (&lowest, _) = by_level.first_key_value()?;

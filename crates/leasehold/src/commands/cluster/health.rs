@@ -1,4 +1,4 @@
-//! `leasehold cluster health`: the state of the cluster as an exit code.
+//! `leasehold cluster health`: reports the cluster's health through the exit code.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub(crate) struct HealthArgs {
     output: OutputArgs,
 }
 
-/// The result, as `-o json` prints it.
+/// The result of a health check, which is also the JSON output.
 #[derive(Debug, Serialize)]
 struct HealthReport {
     health: &'static str,

@@ -1,10 +1,10 @@
-//! The lines of `cluster status` about distances between nodes and the preferred leader.
+//! The lines of `cluster status` about round-trip times and leader priorities.
 
 use std::collections::BTreeMap;
 
 use leasehold_client::NodeStatus;
 
-/// One round trip for each pair of nodes: the longer one, if both have measured it.
+/// Lists one round-trip time per pair of nodes, using the longer one if both have measured it.
 pub(super) fn round_trips_summary(nodes: &[NodeStatus]) -> Option<String> {
     let mut pairs: BTreeMap<(u64, u64), u64> = BTreeMap::new();
     for node in nodes {

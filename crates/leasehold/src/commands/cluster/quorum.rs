@@ -8,7 +8,7 @@ use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status
 
 /// How often `--wait` checks the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// `EX_TEMPFAIL`: the result is negative now, and may change.
+/// `EX_TEMPFAIL`: the check failed, but may succeed later.
 pub(super) const EXIT_TEMPFAIL: Exit = Exit::Code(75);
 
 /// Returns the status, or the reason why no node responded. Fails if a retry cannot help.
@@ -26,7 +26,6 @@ pub(super) async fn fetch_status(options: &ClientOptions) -> Result<Result<Statu
     }
 }
 
-/// Why the cluster does not serve requests.
 pub(super) fn outage_reason(status: &StatusResponse) -> String {
     if status.trouble.is_empty() { "no leader".to_owned() } else { status.trouble.clone() }
 }
@@ -37,7 +36,7 @@ pub(super) struct Quorum<'a> {
     pub(super) failures_tolerated: u32,
     /// The failures tolerated once all voters are up and have caught up.
     failures_tolerated_max: usize,
-    /// A voter that has applied less is lagging.
+    /// Voters with a lower applied index are lagging.
     applied_min: u64,
 }
 
@@ -59,7 +58,7 @@ impl<'a> Quorum<'a> {
         })
     }
 
-    /// The ids of the voters that are up and have caught up.
+    /// Returns the ids of the voters that are up and have caught up.
     pub(super) fn healthy_voters(&self) -> impl Iterator<Item = u64> {
         self.nodes.iter().filter(|node| self.problem(node).is_none()).map(|node| node.id)
     }
@@ -85,7 +84,7 @@ impl<'a> Quorum<'a> {
     }
 }
 
-/// The status of a cluster whose nodes have these applied indexes; 0 is a node that is down.
+/// Builds the status of a cluster whose nodes have these applied indexes. An index of 0 means that the node is down.
 #[cfg(test)]
 pub(super) fn example_status(applied: &[u64], failures_tolerated: Option<u32>) -> StatusResponse {
     let node = |(id, &applied): (u64, &u64)| NodeStatus { id, up: applied > 0, applied, ..Default::default() };

@@ -1,7 +1,9 @@
-//! Orders concurrent `cluster can-stop --wait` commands, so that two nodes cannot both rely on the other one running.
+//! Orders concurrent `cluster can-stop --wait` commands, so that two nodes cannot each stop on the assumption that the
+//! other keeps running.
 //!
-//! Each command holds one shared lock, with its node as the owner; the fencing tokens give the order. A command that
-//! succeeds lets the lock expire, so that it also covers the time until the node has stopped.
+//! All commands hold the same lock in shared mode, each with its node as the owner, and the fencing tokens determine
+//! the order. A successful command lets its grant expire, so that the grant also covers the time until the node has
+//! stopped.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, LockMode, L
 const NAMESPACE: &str = "leasehold";
 const LOCK_NAME: &str = "stopping";
 const OWNER_PREFIX: &str = "node ";
-/// How long a node counts as stopping after its command has ended.
+/// How long a node counts as stopping after its command has exited.
 pub(super) const TTL: Duration = Duration::from_secs(15);
 /// Long enough for an election.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,7 +20,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The ids of the nodes that are about to stop.
 #[derive(Debug, Default)]
 pub(super) struct StoppingNodes {
-    /// Those that were queued before this command.
+    /// The nodes that were queued before this command.
     pub(super) ahead: Vec<u64>,
     pub(super) all: Vec<u64>,
 }
@@ -39,7 +41,7 @@ impl StopQueue {
         }
     }
 
-    /// Queues `node` or renews its entry, and reads the queue.
+    /// Enqueues `node` or renews its entry, then reads the queue.
     pub(super) async fn update(&mut self, node: u64) -> anyhow::Result<StoppingNodes> {
         tokio::time::timeout(UPDATE_TIMEOUT, Box::pin(self.renew_and_read(node))).await?
     }

@@ -1,4 +1,4 @@
-//! `leasehold demo`: starts a cluster, kills its leader, and shows that a lock is kept.
+//! `leasehold demo`: starts a cluster, kills its leader, and shows that a lock survives.
 
 use std::future::Future;
 use std::time::Duration;
@@ -30,10 +30,9 @@ pub(crate) struct DemoArgs {
     secure: bool,
 }
 
-/// The demonstration fails if one step takes longer.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The nodes offer a Dapr store, so that the user can go on with it.
+/// The nodes serve a Dapr store, so that the user can try it after the demo.
 const CLUSTER_LAYOUT: LocalClusterOptions<'_> = LocalClusterOptions {
     dir_prefix: "leasehold-demo-",
     parent_dir: None,
@@ -59,7 +58,7 @@ pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
     result
 }
 
-/// Starts all nodes on the usual ports, or on free ones if another process takes one of the usual ports at this moment.
+/// Starts all nodes on the default ports. Retries with free ports if another process binds one of them first.
 async fn start_cluster(count: u64, secure_demo: Option<&SecureDemo>) -> Result<LocalCluster, Failure> {
     let mut flags = CLUSTER_LAYOUT.flags.to_vec();
     flags.extend(secure_demo.iter().flat_map(|secure_demo| ["--secret-file", secure_demo.secret_path()]));
@@ -73,7 +72,7 @@ async fn start_cluster(count: u64, secure_demo: Option<&SecureDemo>) -> Result<L
     Ok(nodes)
 }
 
-/// Shows all steps. Then it leaves the cluster to the user, unless it is to end.
+/// Runs all steps, then keeps the cluster running for the user unless `exit` is set.
 async fn run_scenario(nodes: &mut LocalCluster, exit: bool, secure_demo: Option<&SecureDemo>) -> Result<Exit, Failure> {
     let scenario = Scenario::new(secure_demo.map_or_else(Dialer::tcp, SecureDemo::dialer));
     Box::pin(scenario.run(nodes)).await?;
@@ -101,7 +100,7 @@ async fn run_scenario(nodes: &mut LocalCluster, exit: bool, secure_demo: Option<
     std::future::pending().await
 }
 
-/// The result of a step, or a failure if it takes too long.
+/// Runs a step, and fails if it takes longer than `STEP_TIMEOUT`.
 async fn with_step_timeout<T>(description: &str, step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     match tokio::time::timeout(STEP_TIMEOUT, step).await {
         Ok(result) => result.map_err(|failure| Failure::internal(format!("{description}: {}", failure.message))),

@@ -1,4 +1,4 @@
-//! The steps of the demonstration. It ends with an error if one of them does not go as expected.
+//! The steps of the demo. The demo fails if any step has an unexpected result.
 
 use std::time::Duration;
 
@@ -14,13 +14,11 @@ use super::with_step_timeout;
 
 const LOCK_NAME: &str = "nightly-report";
 const TTL: Duration = Duration::from_secs(10);
-/// Between two looks at the cluster while a step waits for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct Scenario {
     clock: Clock,
     start: Moment,
-    /// How the nodes are reached.
     dialer: Dialer,
 }
 
@@ -56,7 +54,7 @@ impl Scenario {
         Ok(Client::connect(self.options(vec![nodes.endpoint(id)?], owner)).await?)
     }
 
-    /// Waits for a cluster, and returns its leader and two other nodes.
+    /// Waits until a leader is elected and all nodes are up. Returns the leader and two other nodes.
     async fn wait_for_cluster(&self, nodes: &mut LocalCluster) -> Result<(u64, [u64; 2]), Failure> {
         let ids = nodes.ids();
         self.print_step(&format!(
@@ -197,13 +195,13 @@ impl Scenario {
 
 type PendingAcquire = JoinHandle<Result<Guard, leasehold_client::Error>>;
 
-/// The leader that the cluster names. None if the cluster does not answer now; the caller asks again.
+/// Returns the leader and the status, or `None` if the cluster does not respond or has no leader.
 async fn current_leader(options: &ClientOptions) -> Option<(u64, StatusResponse)> {
     let status = cluster_status(options).await.ok()?;
     status.leader.map(|leader| (leader, status))
 }
 
-/// The log index that all nodes have applied, if all are up and it is the same.
+/// Returns the applied index if all nodes are up and have the same one.
 fn common_applied_index(status: &StatusResponse) -> Option<u64> {
     let first = status.nodes.first()?.applied;
     status.nodes.iter().all(|node| node.up && node.applied == first).then_some(first)

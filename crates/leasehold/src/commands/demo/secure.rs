@@ -1,4 +1,4 @@
-//! The part of the demonstration that shows encryption, and tokens.
+//! The steps of `demo --secure`, which show TLS and access tokens.
 
 use std::io::{self, Write as _};
 
@@ -16,7 +16,7 @@ use tempfile::NamedTempFile;
 use super::scenario::Scenario;
 use super::with_step_timeout;
 
-/// The secret of the cluster.
+/// Holds the demo cluster's temporary secret.
 pub(super) struct SecureDemo(TemporarySecret);
 
 impl SecureDemo {
@@ -32,7 +32,7 @@ impl SecureDemo {
         self.0.dialer()
     }
 
-    /// Shows that others are refused.
+    /// Shows that clients without the right secret are rejected, then demonstrates access tokens.
     pub(super) async fn run(&self, scenario: &Scenario, nodes: &LocalCluster) -> Result<(), Failure> {
         scenario.print_step(&format!(
             "all traffic was encrypted: each node derived its certificate from the secret in {}",
@@ -52,7 +52,7 @@ impl SecureDemo {
         with_step_timeout("a token", self.show_access_tokens(scenario, nodes)).await
     }
 
-    /// Shows what a token is good for.
+    /// Shows that an access token is limited to its namespaces.
     async fn show_access_tokens(&self, scenario: &Scenario, nodes: &LocalCluster) -> Result<(), Failure> {
         let token = AccessToken::generate();
         let grant = GrantAccess {
@@ -87,7 +87,8 @@ impl SecureDemo {
     }
 }
 
-/// The public half of a secret in a file: for clients that know the nodes, and are none.
+/// Writes the secret's CA certificate to a temporary file. With it, a client can verify the nodes but cannot act as
+/// one.
 fn write_ca_certificate(secret_path: &str) -> Result<NamedTempFile, Failure> {
     let pem = read_secrets(secret_path.as_ref()).and_then(|secrets| ca_certificates_pem(&secrets));
     let pem = pem.map_err(Failure::internal)?;

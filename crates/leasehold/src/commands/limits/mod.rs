@@ -1,4 +1,4 @@
-//! `leasehold limits …`.
+//! `leasehold limits …`: shows and changes limits.
 
 mod text;
 
@@ -13,7 +13,8 @@ use serde::Serialize;
 
 use self::text::{humanize_error, short_name, value_text};
 
-/// The namespace of other verbs. A change of limits names its namespace itself, or it is for all of them.
+/// Selects the namespace for other subcommands. `limits set` ignores it, and applies to all namespaces unless
+/// `--namespace` is given.
 const NAMESPACE_VARIABLE: &str = "LEASEHOLD_NAMESPACE";
 
 #[derive(Debug, clap::Args)]
@@ -45,10 +46,9 @@ pub(crate) struct LimitsSetArgs {
     output: OutputArgs,
 }
 
-/// What `-o json` prints.
 #[derive(Debug, Serialize)]
 struct LimitsJson<'a> {
-    /// Absent for the limits that all namespaces share.
+    /// `None` for the limits common to all namespaces.
     namespace: Option<&'a str>,
     limits: Vec<LimitJson<'a>>,
 }
@@ -57,19 +57,19 @@ struct LimitsJson<'a> {
 struct LimitJson<'a> {
     limit: &'a str,
     value: u64,
-    /// Only after a change.
+    /// Present only in the output of `limits set`.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_before: Option<u64>,
     /// `count`, `milliseconds` or `bytes`.
     unit: String,
     default: u64,
-    /// Whether the value was set for this namespace.
+    /// Whether this namespace overrides the limit.
     own: bool,
     lowest: u64,
     highest: u64,
-    /// Absent for a limit of single requests.
+    /// `None` for limits that apply to a single request.
     used: Option<u64>,
-    /// The namespace that uses most, if all share the limit.
+    /// The namespace with the highest usage, for a limit common to all namespaces.
     used_by: Option<&'a str>,
 }
 
@@ -117,7 +117,7 @@ fn row(info: &LimitInfo) -> [String; 5] {
     [short_name(&info.name), text(info.value), usage_text(info), text(info.default_value), range]
 }
 
-/// How much there is, with the share of the limit.
+/// Formats the current usage and its percentage of the limit.
 fn usage_text(info: &LimitInfo) -> String {
     let Some(used) = info.used else { return "-".to_owned() };
     let percent = u128::from(used) * 100 / u128::from(info.value.max(1));
@@ -128,7 +128,7 @@ fn usage_text(info: &LimitInfo) -> String {
 pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
     let namespace = args.namespace.as_deref();
-    // The cluster knows its limits and their units, also if it runs another build than this.
+    // Fetch the limits and their units from the cluster, which may run a different build.
     let known = match leasehold_client::limits(&options, namespace).await {
         Ok(response) => response.limits,
         Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
@@ -167,7 +167,7 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// A remark on a limit that is lower than what there is already.
+/// Returns a warning if the current usage exceeds the limit.
 fn over_limit_warning(info: &LimitInfo, namespace: Option<&str>) -> Option<String> {
     let used = info.used.filter(|used| *used > info.value)?;
     let (name, namespace_name) = (short_name(&info.name), printable(namespace.unwrap_or(&info.used_by)));

@@ -1,4 +1,4 @@
-//! Limits and their values as people write them.
+//! Parses and formats the names and values of limits.
 
 use leasehold_cli::args::parse_duration;
 use leasehold_cli::output::format_duration_ms;
@@ -7,23 +7,23 @@ use leasehold_platform::settings;
 
 use crate::commands::to_millis;
 
-/// The value that takes a change back.
+/// The value that resets a limit to its default.
 const RESET_KEYWORD: &str = "default";
-/// How many letters a name may be away from the one that is meant.
+/// The maximum edit distance for a "did you mean" suggestion.
 const EDIT_DISTANCE_MAX: usize = 3;
 
-/// The words of a name that matter. Units are part of the value for people.
+/// Splits a limit name into lowercase words and drops the unit, which the CLI treats as part of the value.
 fn significant_words(name: &str) -> Vec<String> {
     let words = name.split(['-', '_']).map(str::to_lowercase);
     words.filter(|word| !matches!(word.as_str(), "ms" | "bytes" | "")).collect()
 }
 
-/// The name for people: `ttl-max` for `ttl_ms_max`.
+/// Returns the CLI name of a limit, such as `ttl-max` for `ttl_ms_max`.
 pub(super) fn short_name(name: &str) -> String {
     significant_words(name).join("-")
 }
 
-/// Reads a namespace. An empty one may come from a script with an unset variable, and must not mean all namespaces.
+/// Rejects an empty namespace: it may come from an unset variable in a script, and must not select all namespaces.
 pub(super) fn parse_namespace(text: &str) -> Result<String, String> {
     match settings::trim_whitespace(text) {
         "" => Err("is empty; omit it to select all namespaces".to_owned()),
@@ -31,7 +31,7 @@ pub(super) fn parse_namespace(text: &str) -> Result<String, String> {
     }
 }
 
-/// Reads `LIMIT=VALUE`.
+/// Parses `LIMIT=VALUE`.
 pub(super) fn parse_change(text: &str, known: &[LimitInfo]) -> Result<LimitChange, String> {
     let Some((name, value)) = text.split_once('=') else {
         return Err(format!("{text:?} has no value: expected LIMIT=VALUE, such as leases-max=100000"));
@@ -46,7 +46,7 @@ pub(super) fn parse_change(text: &str, known: &[LimitInfo]) -> Result<LimitChang
     }
     let read = match info.unit() {
         LimitUnit::Bytes => parse_bytes(value),
-        // What `-o json` prints can be written back: its names say the unit.
+        // Accept a bare number if the name includes the unit, so that the JSON output can be used as input.
         LimitUnit::Milliseconds if name.to_lowercase().contains("_ms") && is_number(value) => parse_count(value),
         LimitUnit::Milliseconds => parse_duration(value).map(to_millis),
         LimitUnit::Count | LimitUnit::Unspecified => parse_count(value),
@@ -55,7 +55,7 @@ pub(super) fn parse_change(text: &str, known: &[LimitInfo]) -> Result<LimitChang
     Ok(LimitChange { name: info.name.clone(), value: Some(value) })
 }
 
-/// The error about a name that no limit has, with the one that may be meant.
+/// Suggests the closest limit name, or lists all names if none is close.
 fn unknown_limit_message(name: &str, known: &[LimitInfo]) -> String {
     let sorted = |name: &str| {
         let mut words = significant_words(name);
@@ -77,7 +77,7 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// A number, perhaps in groups of three digits: `100000`, `100_000`, `100,000`, `100k`.
+/// Parses a count such as `100000`, `100_000`, `100,000` or `100k`.
 fn parse_count(text: &str) -> Result<u64, String> {
     let (digits, factor) = match text.strip_suffix(['k', 'K']) {
         Some(digits) => (digits, 1_000),
@@ -93,7 +93,7 @@ fn parse_count(text: &str) -> Result<u64, String> {
     number.ok_or_else(|| "is too large for any limit".to_owned())
 }
 
-/// A number of bytes: `4096`, `4096B`, `4KiB`, `1MiB`.
+/// Parses a size such as `4096`, `4096B`, `4KiB` or `1MiB`.
 fn parse_bytes(text: &str) -> Result<u64, String> {
     let unit_at = text.find(|c: char| c.is_alphabetic()).unwrap_or(text.len());
     let (number, unit) = text.split_at(unit_at);
@@ -111,7 +111,7 @@ fn parse_bytes(text: &str) -> Result<u64, String> {
     number.checked_mul(factor).ok_or_else(|| "is too large for any limit".to_owned())
 }
 
-/// A value for people. It can be written back.
+/// Formats a value for display, in a form that `parse_change` accepts.
 pub(super) fn value_text(value: u64, unit: LimitUnit) -> String {
     match unit {
         LimitUnit::Milliseconds => format_duration_ms(value),
@@ -133,7 +133,7 @@ fn with_thousands_separators(value: u64) -> String {
     text
 }
 
-/// An error of the cluster, which begins with the name of a limit, with names and values as people write them.
+/// Rewrites a server error that starts with a limit name to use the CLI's names and units.
 pub(super) fn humanize_error(message: &str, known: &[LimitInfo]) -> String {
     let Some((info, problem)) = known.iter().find_map(|info| {
         let problem = message.strip_prefix(&info.name)?.strip_prefix(": ")?;

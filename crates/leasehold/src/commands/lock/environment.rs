@@ -1,45 +1,46 @@
-//! The environment variables that tell a command which locks it holds.
+//! The environment variables that describe the held locks to the command.
 
 use leasehold_cli::args::ClientArgs;
 use leasehold_client::MultiGuard;
 use leasehold_platform::settings;
 
-/// Variables to set. One without a value is removed.
+/// Variables to set. A value of `None` removes the variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Environment(pub(super) Vec<(&'static str, Option<String>)>);
 
-/// Names and tokens of the locks, the lease, and how to reach the cluster.
+/// Returns the variables for the lock names, the tokens, the lease and the connection settings.
 pub(super) fn for_command(guard: &MultiGuard, client: &ClientArgs) -> Environment {
     let grants: Vec<(&str, u64)> = guard.grants().iter().map(|grant| (grant.name.as_str(), grant.token.0)).collect();
     let mut variables = lock_variables(&grants);
     variables.push(("LEASEHOLD_LEASE", Some(guard.lease().to_string())));
     variables.push(("LEASEHOLD_ENDPOINTS", Some(client.connection.endpoints.join(","))));
-    // It is on unless something says otherwise.
+    // Discovery is on by default.
     variables.push(("LEASEHOLD_DISCOVER", (!client.connection.discover).then(|| "false".to_owned())));
     variables.extend(namespace_variables(&client.namespace));
-    // The command may run in another folder.
+    // Make paths absolute, because the command may change its working directory.
     let files = client
         .connection
         .credential_env_vars()
         .into_iter()
         .filter_map(|(name, path)| Some((name, std::path::absolute(path?).ok()?)));
     variables.extend(files.map(|(name, path)| {
-        // A pipe has been read to its end, and opening a named one again would block.
+        // Omit pipes: they have already been drained, and reopening a named pipe would block.
         let is_pipe = path.exists() && !path.is_file();
         (name, path.to_str().filter(|_| !is_pipe).map(str::to_owned))
     }));
     Environment(variables)
 }
 
-/// Clients that the command starts must read the same namespace, even if it has quotes in its name.
+/// Also sets the verbatim variable if needed, so that clients started by the command use the same namespace even if its
+/// name contains quotes.
 fn namespace_variables(name: &str) -> [(&'static str, Option<String>); 2] {
     let is_clean = settings::clean(name).is_ok_and(|cleaned| cleaned.text == name);
     let verbatim = (!is_clean).then(|| name.to_owned());
     [("LEASEHOLD_NAMESPACE", Some(name.to_owned())), ("LEASEHOLD_NAMESPACE_VERBATIM", verbatim)]
 }
 
-/// There is one line for each lock, because names may contain spaces but no line breaks. `LEASEHOLD_TOKEN` is set for a
-/// single lock only. With several, a command might use the token of one lock for another.
+/// Uses one line per lock, because names may contain spaces but not newlines. `LEASEHOLD_TOKEN` is set only for a
+/// single lock, so that a command cannot use one lock's token for another.
 fn lock_variables(grants: &[(&str, u64)]) -> Vec<(&'static str, Option<String>)> {
     let lines = |line: fn(&(&str, u64)) -> String| grants.iter().map(line).collect::<Vec<_>>().join("\n");
     let token = match grants {

@@ -1,4 +1,4 @@
-//! `leasehold lock NAME… -- CMD`: runs a command while it holds locks.
+//! `leasehold lock NAME… -- CMD`: runs a command while holding locks.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -27,9 +27,9 @@ mod terminal;
 
 use supervise::{CommandOutcome, HeldLocks, supervise};
 
-/// The longest time for one timer. Timers stand still while the machine is suspended.
+/// The maximum length of a single sleep, because timers do not advance while the machine is suspended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The reason for a refusal if the cluster's format level is too low.
+/// The error reason returned if the cluster's format level is too low.
 const LEVEL_TOO_LOW: &str = "LEVEL_TOO_LOW";
 
 #[derive(Debug, clap::Args)]
@@ -50,18 +50,18 @@ pub(crate) struct LockArgs {
     pub(crate) command: Vec<OsString>,
 }
 
-/// The locks to take, and the command to run under them.
+/// The locks to acquire, and the command to run while holding them.
 pub(super) struct LockedJob {
-    /// The locks, in words.
+    /// Names the locks in messages.
     pub(super) description: String,
     pub(super) locks: Vec<LockSpec>,
     pub(super) wait: Wait,
-    /// Do not tell who holds a lock that is not free.
+    /// Suppresses the message that names the holder of a busy lock.
     pub(super) is_quiet: bool,
-    /// The locks are held at least this long, even if the command ends sooner.
+    /// The locks are held at least this long, even if the command exits sooner.
     pub(super) hold_min: Duration,
     pub(super) ttl: Duration,
-    /// Take the locks under this session instead of a new one.
+    /// An existing session to use instead of opening a new one.
     pub(super) session: Option<SessionId>,
     pub(super) actor: Option<String>,
     pub(super) lock_delay: Option<Duration>,
@@ -96,12 +96,12 @@ pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
     run_locked(job).await
 }
 
-/// Takes the locks, runs the command, and releases the locks.
+/// Acquires the locks, runs the command, and releases the locks.
 pub(super) async fn run_locked(mut job: LockedJob) -> Result<Exit, Failure> {
     job.description = printable(&job.description);
-    // This comes first. From here on a signal cannot end the process without a release.
+    // Install the handlers first, so that a signal cannot terminate the process without releasing the locks.
     let mut signals = Signals::listen_for_termination()?;
-    // These signals are for the command, which does not run yet.
+    // These signals are meant for the command, so ignore them until it has started.
     let _ignored_signals = Signals::listen_for_log_only()?;
     let mut options = job.client.options();
     options.session_ttl = job.ttl;
@@ -115,7 +115,7 @@ pub(super) async fn run_locked(mut job: LockedJob) -> Result<Exit, Failure> {
     };
     let exit = tokio::select! {
         taken = acquire_checked(&client, &mut job) => Ok(taken),
-        // Dropping the future withdraws the request.
+        // Dropping the future cancels the request.
         signal = wait_for_cancellation(&mut signals, is_verbose) => Err(signal),
     };
     let exit = match exit {
@@ -124,13 +124,13 @@ pub(super) async fn run_locked(mut job: LockedJob) -> Result<Exit, Failure> {
         Ok(Err(failure)) => Err(failure),
         Err(signal) => Ok(Err(signal)),
     };
-    // The release and the end of the wait must reach the cluster before the process ends.
+    // The release or cancellation must reach the cluster before the process exits.
     client.shutdown(CLEANUP_TIMEOUT).await;
     Ok(exit?.unwrap_or_else(signals::terminate_with_signal))
 }
 
-/// Returns the signal that ends the wait for the locks. If this process told why it waits, and its reader has gone, that
-/// is the signal which a program gets that writes to such a pipe. Standard output belongs to the command.
+/// Returns the signal that cancels the wait for the locks. Returns SIGPIPE if this process has printed a waiting
+/// message and the reader of stderr has exited. Stdout is not monitored, because it belongs to the command.
 async fn wait_for_cancellation(signals: &mut Signals, is_verbose: bool) -> Signal {
     tokio::select! {
         signal = signals.next() => signal,
@@ -138,7 +138,8 @@ async fn wait_for_cancellation(signals: &mut Signals, is_verbose: bool) -> Signa
     }
 }
 
-/// Takes the locks. `None` means that another holder has one.
+/// Acquires the locks, after checking that an enclosing `leasehold lock` does not hold them. Returns `None` if they are
+/// busy.
 async fn acquire_checked(client: &Client, job: &mut LockedJob) -> Result<Option<MultiGuard>, Failure> {
     if job.wait != Wait::Try {
         job.wait_reporter(client).check_not_held_by_parent().await?;
@@ -146,7 +147,7 @@ async fn acquire_checked(client: &Client, job: &mut LockedJob) -> Result<Option<
     Ok(acquire_locks(client, job).await?)
 }
 
-/// Takes the locks under a session. Its watch tells at once if they are lost.
+/// Acquires the locks under a session, whose watch reports a loss immediately.
 async fn acquire_locks(client: &Client, job: &mut LockedJob) -> Result<Option<MultiGuard>, Error> {
     let locks = job.locks.clone();
     if let Some(id) = job.session {
@@ -160,7 +161,7 @@ async fn acquire_locks(client: &Client, job: &mut LockedJob) -> Result<Option<Mu
         return send_acquire(client, job, request).await;
     }
     match send_acquire(client, job, client.locks(locks.clone())).await {
-        // During an upgrade the cluster may have no sessions yet. A lease for the locks alone is enough then.
+        // During an upgrade, the cluster may not support sessions yet. Fall back to a dedicated lease.
         Err(Error::Refused { reason, .. }) if reason == LEVEL_TOO_LOW => {
             send_acquire(client, job, client.locks(locks).own_lease().ttl(job.ttl)).await
         }
@@ -168,7 +169,7 @@ async fn acquire_locks(client: &Client, job: &mut LockedJob) -> Result<Option<Mu
     }
 }
 
-/// Waits for the locks as long as the command line says.
+/// Sends the request and waits as specified by `--try` or `--wait`.
 async fn send_acquire<L>(
     client: &Client,
     job: &LockedJob,
@@ -212,7 +213,7 @@ async fn send_acquire<L>(
     }
 }
 
-/// Runs the command under the locks and releases them. `Err` means that this process must end by that signal.
+/// Runs the command, then releases the locks. An inner `Err` is the signal with which this process must terminate.
 async fn run_and_release(
     job: &LockedJob,
     guard: MultiGuard,
@@ -238,28 +239,28 @@ async fn run_and_release(
             (Err(signal), told, is_stop_requested)
         }
     };
-    // If a lock was lost before the command ended, its last work was not protected.
+    // If a lock was lost before the command exited, the end of its work was unprotected.
     if let Some(loss) = guard.loss() {
         print_notice(&format!("leasehold: lost {}: {}", job.description, loss_reason_text(&loss)));
         return Ok(Ok(Exit::LockLost));
     }
     let stop_signal = if is_stop_requested { None } else { hold_until(job, &guard, hold_deadline, signals).await };
     if !job.hold_min.is_zero() && guard.loss().is_some() {
-        // The command has ended, and the user knows of the loss.
+        // The command finished before the loss, which has already been reported.
         return Ok(exit);
     }
     if !release(job, guard).await {
         return Ok(Ok(Exit::LockLost));
     }
     if let (false, Err(signal)) = (was_received, &exit) {
-        // The terminal sent the signal to the command's process group only. The script around this process should get
-        // it, too.
+        // The terminal signaled only the command's process group. Forward the signal so that an enclosing script
+        // receives it too.
         let _ = kill_current_process_group(*signal);
     }
     Ok(stop_signal.map_or(exit, Err))
 }
 
-/// Keeps the locks until `end`, or until a signal or the loss of a lock.
+/// Holds the locks until `hold_deadline`, a signal or the loss of a lock. Returns the signal, if any.
 async fn hold_until(
     job: &LockedJob,
     guard: &MultiGuard,
@@ -283,8 +284,8 @@ async fn hold_until(
     }
 }
 
-/// Releases the locks. Returns whether all of them were held until now. If the cluster does not answer, the user is
-/// told, and it does not count as a loss.
+/// Releases the locks. Returns whether all of them were still held. A failed request is reported but does not count as
+/// a loss.
 async fn release(job: &LockedJob, guard: MultiGuard) -> bool {
     match guard.release().await {
         Ok(locks) => {

@@ -1,7 +1,7 @@
-//! Passes on what the command tells the service manager (`sd_notify(3)`): that it is ready, how it is, that it lives.
+//! Relays the command's `sd_notify(3)` messages to systemd: readiness, status and watchdog pings.
 //!
-//! systemd listens to the main process of a service only, unless its unit says otherwise. Under `leasehold lock` that is
-//! this process. So the command gets a socket of this process, and its messages go on from here.
+//! By default, systemd accepts messages only from a service's main process, which is `leasehold lock` itself. The
+//! command therefore sends them to a socket of this process, which forwards them.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -15,15 +15,16 @@ use crate::reaper::descendants::parent_of;
 use crate::reaper::fd_passing;
 use crate::systemd;
 
-/// systemd reads no more of a message.
+/// The maximum message size that systemd reads.
 const MESSAGE_BYTES_MAX: usize = 4_096;
-/// Lines that would name another main process, which systemd would then listen to alone.
+/// Lines with this prefix change the main process, after which systemd would ignore this one.
 const MAINPID_PREFIX: &[u8] = b"MAINPID";
 
-/// Opens the socket, and returns what the command finds it by. None if no service manager listens.
+/// Starts the relay and returns the command's value for `NOTIFY_SOCKET`. Returns `None` if there is no systemd socket
+/// or the relay cannot start.
 pub(super) fn start_relay() -> Option<String> {
     let systemd_address = systemd::notify_socket_address()?;
-    // If this fails, the command still has the address of the service manager.
+    // If this fails, the command inherits systemd's own address.
     systemd_address.and_then(|systemd_address| spawn_relay(&systemd_address)).ok()
 }
 
@@ -41,14 +42,15 @@ fn spawn_relay(systemd_address: &SocketAddr) -> io::Result<String> {
             }
             let text = strip_mainpid(&message[..received.length]);
             let descriptors: Vec<_> = received.descriptors.iter().map(|descriptor| descriptor.as_fd()).collect();
-            // The service manager may have ended, or not want this. The command would not hear of that either.
+            // Ignore errors: systemd may have exited or may reject the message, and `sd_notify` has no replies anyway.
             let _sent = fd_passing::send(&systemd_socket, &text, &descriptors);
         }
     })?;
     Ok(format!("@{name}"))
 }
 
-/// Other users of the machine can see the socket. The command may run as another user than this process.
+/// Other users can reach the abstract socket, so the sender must have the same uid or be a descendant of this process.
+/// The latter covers a command that runs as another user.
 fn is_trusted_sender(sender: &UCred) -> bool {
     let is_descendant = || {
         let mut ancestors = std::iter::successors(Some(sender.pid), |pid: &Pid| parent_of(*pid));

@@ -10,8 +10,8 @@ use super::supervise::HeldLocks;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Prints a line when half of the lease has passed without a renewal, and another one when renewals work again. A
-/// renewal is due after a third of the lease. This never returns.
+/// Prints a warning when half of the TTL has passed without a renewal, and a notice when renewals resume. A renewal is
+/// due after a third of the TTL. Never returns.
 pub(super) async fn warn_on_stalled_renewal(held_locks: &HeldLocks<'_>) -> Infallible {
     let half = held_locks.ttl / 2;
     loop {

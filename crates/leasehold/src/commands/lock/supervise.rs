@@ -20,36 +20,34 @@ use crate::commands::lock_format::loss_reason_text;
 use crate::reaper::control::{ControlChannel, Instruction, MessageSender, ReaperEnds, Report};
 use crate::reaper::{ReaperArgs, SignalMargins, descendants, release_standard_streams};
 
-/// How long a command may take to end after the cluster said that the lock is lost. Another holder may have the lock
-/// already.
+/// The delay between SIGTERM and SIGKILL after the cluster has reported the lock as lost. It is short because another
+/// client may already hold the lock.
 const LOCK_LOST_KILL_DELAY: Duration = Duration::from_millis(500);
-/// How often the reaper is told when the lease ends.
+/// How often the lease deadline is sent to the reaper.
 const DEADLINE_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long killing may take if the reaper cannot do it.
+/// How long this process tries to kill the descendants itself if the reaper has failed to.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The locks that the command runs under.
 pub(super) struct HeldLocks<'a> {
-    /// The locks, in words.
+    /// Names the locks in messages.
     pub(super) description: &'a str,
     pub(super) guard: &'a MultiGuard,
     pub(super) ttl: Duration,
 }
 
-/// How a command ended.
 #[derive(Debug)]
 pub(super) enum CommandOutcome {
-    /// It ended by itself, or by a signal (128 + its number). `is_stop_requested` tells whether this process was told to end
-    /// meanwhile.
+    /// The command exited, or was killed by a signal (code 128 + the signal number). `is_stop_requested` is set if this
+    /// process received a stop signal in the meantime.
     Exited { code: u8, is_stop_requested: bool },
-    /// A signal ended it that was for this process, too. `told` tells whether this process got it: a command that has
-    /// the terminal gets Ctrl-C alone.
+    /// The command was killed by a signal that was also meant for this process. `was_received` is false if only the
+    /// command received it, as happens with Ctrl-C while the command has the terminal.
     Signaled { signal: Signal, was_received: bool, is_stop_requested: bool },
-    /// It was ended because the lock was lost, or was about to be.
+    /// The command was terminated because a lock was lost or about to be lost.
     Lost(String),
 }
 
-/// Runs the command to its end. No descendant of it is left afterwards.
+/// Runs the command to completion. None of its descendants remain afterwards.
 pub(super) async fn supervise(
     command: &[OsString],
     environment: &Environment,
@@ -60,7 +58,7 @@ pub(super) async fn supervise(
     let failed = |error: io::Error| {
         Failure::internal(format!("cannot start the command's supervisor process (reaper): {error}"))
     };
-    // If the reaper dies, its descendants become children of this process. Some containers refuse that.
+    // Adopt the reaper's descendants if it dies. Some containers do not permit this.
     let _best_effort = set_child_subreaper(Some(getpid()));
     let mut job_signals = Signals::listen_for_forwarded()?;
     let ControlChannel { instructions, mut reports, reaper_ends } = ControlChannel::new(connection).map_err(failed)?;
@@ -71,18 +69,19 @@ pub(super) async fn supervise(
     deadline_ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            // The loss is looked at before the clock. A lost lease has no time left, and then the reason for the loss
-            // would not be told.
+            // Poll for a loss before the deadline ticker. A lost lease has no time left, so the ticker would report an
+            // expiry instead of the real reason.
             biased;
             report = reports.next() => match report {
                 Some(report) => {
-                    // The reaper has opened its ends. From now on the pipe of reports ends when the reaper does.
+                    // The reaper has opened its ends. Close ours, so that the report pipe reaches EOF when the reaper
+                    // exits.
                     reaper_ends = None;
                     supervisor.handle_report(report);
                 }
                 None => break,
             },
-            // Before the first report, the end of the pipe does not tell of the reaper's end.
+            // Until the first report, this process holds the write end too, so the reaper's exit does not cause an EOF.
             _ = reaper.wait(), if reaper_ends.is_some() => break,
             signal = signals.next() => supervisor.handle_stop_signal(signal),
             signal = job_signals.next() => supervisor.handle_job_signal(signal),
@@ -94,7 +93,8 @@ pub(super) async fn supervise(
     while let Some(report) = reports.next().await {
         supervisor.handle_report(report);
     }
-    // A service manager signals all processes of a service, and the command may have ended first.
+    // Drain pending signals: a service manager signals all processes of a service, and the command may have exited
+    // first.
     loop {
         tokio::select! {
             biased;
@@ -115,23 +115,23 @@ struct Supervisor<'a> {
     shares_terminal: bool,
     clock: Clock,
     margins: SignalMargins,
-    /// The end of the lease, as the reaper knows it.
+    /// The lease deadline that was last sent to the reaper.
     deadline: Moment,
     process_group: Option<Pid>,
     exit_code: Option<u8>,
-    /// This signal has ended it.
+    /// The signal that killed the command.
     killed_by: Option<Signal>,
-    /// Ctrl-C or Ctrl-\ has ended it, and it had the terminal.
+    /// Whether the command was killed by SIGINT or SIGQUIT while it had the terminal.
     was_interrupted: bool,
-    /// The signals that this process got.
     received_signals: Vec<Signal>,
-    /// A signal told this process to end.
+    /// Whether this process received a stop signal other than SIGHUP.
     is_stop_requested: bool,
-    /// Why the lock is lost, or is about to be.
+    /// Set once a lock is lost or about to be lost.
     loss_reason: Option<String>,
-    /// The lock is lost already.
+    /// Whether a lock has actually been lost.
     is_lock_lost: bool,
-    /// The lease has ended, and the reaper has not ended the command. Something must have stopped the reaper.
+    /// Whether the lease deadline arrived before the reaper killed the command, which suggests that the reaper is
+    /// stopped.
     is_overdue: bool,
 }
 
@@ -159,7 +159,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Call this on the main thread: the reaper gets its parent-death signal when the thread ends, not the process.
+    /// Must be called on the main thread: the reaper receives its parent-death signal when the spawning thread exits,
+    /// not when the process does.
     fn start_reaper(
         &mut self,
         reaper_ends: &ReaperEnds,
@@ -219,9 +220,9 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Passes on a signal that ends most programs.
+    /// Forwards a termination signal to the command.
     fn handle_stop_signal(&mut self, signal: Signal) {
-        // Many programs reload their settings on HUP.
+        // SIGHUP is not a stop request, because many programs use it to reload their settings.
         self.is_stop_requested |= signal != Signal::HUP;
         self.record_signal(signal);
         self.instructions.send(&Instruction::Signal(signal));
@@ -247,7 +248,7 @@ impl<'a> Supervisor<'a> {
         }
         if self.deadline.since(now) <= self.margins.kill / 2 {
             self.is_overdue = true;
-            // Kill first, and print afterwards: printing may block. This also holds below.
+            // Kill before printing, because printing may block. The same order applies in `handle_loss`.
             descendants::send_sigkill_to_all();
             self.handle_expiring();
         }
@@ -256,14 +257,14 @@ impl<'a> Supervisor<'a> {
     fn handle_loss(&mut self, loss: &Loss) {
         self.is_lock_lost = true;
         if matches!(loss, Loss::Expired) && self.loss_reason.is_some() {
-            // The loss was expected, and the user knows of it.
+            // The expiry was anticipated and has already been reported.
             return;
         }
         let grace = match loss {
             Loss::Expired => Duration::ZERO,
             Loss::Ended { .. } | Loss::SessionEnded { .. } | Loss::Closed => LOCK_LOST_KILL_DELAY,
         };
-        // Names the lost locks if there are several.
+        // If only some of the locks were lost, name them.
         let lost: Vec<String> = self.held_locks.guard.lost_locks().into_iter().map(|(name, _)| name).collect();
         let is_partial = !lost.is_empty() && lost.len() < self.held_locks.guard.grants().len();
         let prefix = if is_partial { format!("{}: ", printable(&lost.join(", "))) } else { String::new() };
@@ -290,7 +291,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// The reaper has ended. All its descendants have ended, too, unless the reaper was killed.
+    /// Waits for the reaper and determines the outcome. If the reaper failed or is overdue, first kills any remaining
+    /// descendants.
     async fn finish(mut self, mut reaper: Child) -> Result<CommandOutcome, Failure> {
         let status = reaper.wait().await;
         if self.is_overdue || !status.as_ref().is_ok_and(std::process::ExitStatus::success) {

@@ -1,9 +1,9 @@
-//! The terminal that `leasehold lock` was started on, and its job control.
+//! Job control for the terminal on which `leasehold lock` was started.
 //!
-//! The command has a process group of its own. So this process must make that group the terminal's foreground group
-//! before the command may read from the terminal. The shell that controls this job must not notice, because it knows
-//! only our group. If the command's input and output are the terminal, it gets the terminal at once. Otherwise, as in a
-//! pipeline, another process of our group may need the terminal, so the command gets it when it asks.
+//! The command runs in its own process group, which must be the terminal's foreground group before the command can read
+//! from the terminal. This must be transparent to the shell, which tracks only our group. If stdin and stdout are both
+//! the terminal, the command gets it immediately. Otherwise, as in a pipeline, another process in our group may need
+//! the terminal, so the command gets it only when it tries to use it.
 
 use std::fs::File;
 use std::io::IsTerminal;
@@ -18,57 +18,55 @@ use crate::reaper::foreground::{controlling_terminal, make_foreground};
 #[derive(Debug)]
 pub(super) struct Terminal {
     file: File,
-    /// The process group of this process.
     own_group: Pid,
     /// The command's process group, while it has the terminal.
     lent_to: Option<Pid>,
-    /// The terminal settings before the command.
+    /// The terminal settings from before the command started.
     saved_settings: Option<Termios>,
 }
 
 /// What to do after the command was stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StopAction {
-    /// Nothing: the sender of the signal has a reason.
+    /// Leave the command stopped, as the sender of the signal intended.
     LeaveStopped,
-    /// Let it go on.
+    /// Send SIGCONT to the command.
     Resume,
 }
 
 impl Terminal {
-    /// `None` if this process has no terminal.
+    /// Returns `None` if this process has no controlling terminal.
     pub(super) fn open_controlling() -> Option<Self> {
         let file = controlling_terminal()?;
         let saved_settings = tcgetattr(&file).ok();
         Some(Self { file, own_group: getpgrp(), lent_to: None, saved_settings })
     }
 
-    /// The process group of this process, if the command gets the terminal from the beginning. For that, our group must
-    /// have the terminal now, and the command's input and output must be the terminal. Then no other process of our
-    /// group can need it.
+    /// Returns our process group if the command should get the terminal at startup. That requires our group to be in
+    /// the foreground, and both stdin and stdout to be the terminal, so that no other process in our group can need it.
     pub(super) fn group_to_lend_from(&self) -> Option<Pid> {
         let is_interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         (is_interactive && self.is_own_group_foreground()).then_some(self.own_group)
     }
 
-    /// Notes that the command takes the terminal itself, as its first act.
+    /// Records that the command moves itself to the foreground at startup.
     pub(super) fn record_lent_to(&mut self, group: Pid) {
         self.lent_to = Some(group);
     }
 
-    /// Makes `group` the foreground group, if our own group is that now.
+    /// Moves `group` to the foreground, provided that our own group is in the foreground.
     pub(super) fn lend_to(&mut self, group: Pid) {
         if !self.is_own_group_foreground() {
             return;
         }
-        // This fails if the group has ended.
+        // This fails if the group no longer exists.
         if tcsetpgrp(&self.file, group).is_ok() {
             self.lent_to = Some(group);
         }
     }
 
-    /// Makes our own group the foreground group again, if the command's group was that. `restore` also resets the
-    /// terminal settings, which a killed command leaves as they are.
+    /// Moves our own group back to the foreground if the terminal was lent. `restore` also restores the saved terminal
+    /// settings, which a killed command cannot do itself.
     pub(super) fn reclaim(&mut self, restore: bool) {
         if self.lent_to.take().is_none() {
             return;
@@ -76,8 +74,8 @@ impl Terminal {
         make_foreground(&self.file, self.own_group, self.saved_settings.as_ref().filter(|_| restore));
     }
 
-    /// Decides what to do after the command's group was stopped. If the whole job is to stop, this returns when it goes
-    /// on.
+    /// Decides what to do after the command's group has stopped. If the whole job must stop, this blocks until the job
+    /// is resumed.
     pub(super) fn handle_command_stopped(&mut self, group: Pid, signal: Signal) -> StopAction {
         let wants_terminal = signal == Signal::TTIN || signal == Signal::TTOU;
         if wants_terminal {
@@ -88,12 +86,12 @@ impl Terminal {
             }
         }
         if !has_job_control(self.own_group) {
-            // No shell could let this job go on. So ^Z has no effect, as for every process without a shell above it.
+            // No shell could resume this job, so ignore Ctrl-Z, as the kernel does for an orphaned process group.
             return if signal == Signal::TSTP { StopAction::Resume } else { StopAction::LeaveStopped };
         }
         let was_lent = self.lent_to.is_some();
         self.reclaim(false);
-        // Stop the whole job, so that the shell sees it. This process stops here, too, until the shell lets it go on.
+        // Stop the whole job, so that the shell notices. This process also stops here until the shell resumes it.
         let _ = kill_current_process_group(Signal::STOP);
         if was_lent || wants_terminal {
             self.lend_to(group);
@@ -101,7 +99,6 @@ impl Terminal {
         StopAction::Resume
     }
 
-    /// Whether the command has the terminal.
     pub(super) fn is_lent(&self) -> bool {
         self.lent_to.is_some()
     }
@@ -115,7 +112,8 @@ impl Terminal {
     }
 }
 
-/// Whether a process of this session outside of our group controls the job. Only such a process can let it go on.
+/// Returns whether an ancestor is in our session but outside our process group. Only such a process, typically a shell,
+/// can resume the job.
 fn has_job_control(own_group: Pid) -> bool {
     let Ok(session) = getsid(None) else { return false };
     let mut parent = (getpid() != session).then(getppid).flatten();

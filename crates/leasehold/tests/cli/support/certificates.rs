@@ -20,7 +20,6 @@ impl CertificateAuthority {
         Self { directory, issuer: Issuer::new(params, key) }
     }
 
-    /// The path of the CA's certificate.
     pub(crate) fn pem_path(&self) -> String {
         self.path("ca.pem")
     }

@@ -1,4 +1,4 @@
-//! The real binary, and a real node of it.
+//! Test support for running the real binary as a client and as a cluster of nodes.
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 use std::io::{BufRead, BufReader, Read};
@@ -17,11 +17,11 @@ pub(crate) mod certificates;
 pub(crate) mod processes;
 pub(crate) mod pty;
 
-/// Long enough for a machine that does ten other things; a test that waits so long has failed.
+/// Generous enough for a heavily loaded machine. A test that waits this long fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The binary, without what the environment says.
+/// Returns a command for the binary, with the inherited client settings removed from its environment.
 pub(crate) fn leasehold() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
     for variable in [
@@ -43,13 +43,13 @@ pub(crate) fn leasehold() -> Command {
     command
 }
 
-/// A `PATH` that has the binary first. Scripts call it by name, because its path may need quoting.
+/// Returns a `PATH` that starts with the binary's directory. Scripts call the binary by name, because its path may need
+/// quoting.
 pub(crate) fn path_with_binary() -> String {
     let directory = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
     format!("{}:{}", directory.display(), std::env::var("PATH").unwrap())
 }
 
-/// What a run of the binary came to.
 #[derive(Debug)]
 pub(crate) struct RunOutput {
     pub(crate) code: i32,
@@ -63,7 +63,7 @@ impl RunOutput {
     }
 }
 
-/// As a shell tells it.
+/// Returns the exit code as a shell would report it.
 fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap())
 }
@@ -78,7 +78,6 @@ impl From<Output> for RunOutput {
     }
 }
 
-/// The names in a JSON object, in their order.
 pub(crate) fn sorted_keys(value: &Value) -> Vec<&str> {
     let mut keys: Vec<&str> = value.as_object().unwrap().keys().map(String::as_str).collect();
     keys.sort_unstable();
@@ -109,12 +108,12 @@ pub(crate) fn mock_server(respond: impl Fn(&TcpStream) + Send + Sync + 'static) 
     address
 }
 
-/// Waits for something that has no way to tell.
+/// Polls `condition` until it is true. Panics after `TIMEOUT`.
 pub(crate) fn eventually(description: &str, condition: impl FnMut() -> bool) {
     eventually_with_message(|| description.to_owned(), condition);
 }
 
-/// The same; `what` is asked for when it has failed.
+/// Like `eventually`, but builds the description only on failure.
 pub(crate) fn eventually_with_message(description: impl Fn() -> String, mut condition: impl FnMut() -> bool) {
     let clock = Clock::system();
     let start = clock.now();
@@ -124,36 +123,35 @@ pub(crate) fn eventually_with_message(description: impl Fn() -> String, mut cond
     }
 }
 
-/// Nodes of one cluster.
+/// The node processes of a test cluster. They are killed on drop.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     nodes: Vec<Child>,
-    /// How each was started, without the flags of the test.
+    /// Each node's arguments, excluding the test's extra flags.
     arguments: Vec<Vec<String>>,
     pub(crate) dir: TempDir,
-    /// Of all nodes, as `--endpoints` takes them.
+    /// The client addresses of all nodes, in the format of `--endpoints`.
     pub(crate) endpoints: String,
-    /// The file by which the binary reaches them over TLS.
+    /// The secret file that client commands use for TLS.
     pub(crate) secret_file: Option<String>,
 }
 
 impl Cluster {
-    /// Starts one, a cluster of its own, and waits until it leads.
+    /// Starts a single-node cluster and waits until it has a leader.
     pub(crate) fn start() -> Self {
         Self::wait_for_leader(Self::start_subset(1, 1, &[]))
     }
 
-    /// Starts a cluster of three.
     pub(crate) fn start_three_nodes() -> Self {
         Self::wait_for_leader(Self::start_subset(3, 3, &[]))
     }
 
-    /// Starts one with these flags.
+    /// Like `start`, but with extra flags.
     pub(crate) fn start_with_flags(flags: &[&str]) -> Self {
         Self::wait_for_leader(Self::start_subset(1, 1, flags))
     }
 
-    /// Starts a cluster with this secret from the start.
+    /// Bootstraps a cluster of `count` nodes that use the secret file at `secret`.
     pub(crate) fn start_secured(count: usize, secret: &str) -> Self {
         let mut cluster = Self::start_subset(count, count, &["--secret-file", secret]);
         cluster.secret_file = Some(secret.to_owned());
@@ -168,9 +166,9 @@ impl Cluster {
         cluster
     }
 
-    /// Starts the first `count` of `all` nodes that want to form a cluster, without the others.
+    /// Starts only the first `count` nodes of a new cluster of `total` nodes. Does not wait for a leader.
     pub(crate) fn start_subset(count: usize, total: usize, flags: &[&str]) -> Self {
-        // Another process may take a port between our look and the node's bind: then it is tried again.
+        // Retry if another process binds one of the ports before the node does.
         for _ in 0..10 {
             let listeners: Vec<_> = (0..3 * total).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
             let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
@@ -196,19 +194,19 @@ impl Cluster {
         panic!("no node starts");
     }
 
-    /// The data folder of the first node.
+    /// Returns the data directory of the first node.
     pub(crate) fn data_dir(&self) -> String {
         self.dir.path().join("data-1").to_str().unwrap().to_owned()
     }
 
-    /// All ports of all nodes, those for peers and HTTP included.
+    /// Returns the client, peer and HTTP addresses of each node, in that order.
     pub(crate) fn ports(&self) -> Vec<&str> {
         let is_port = |flag: &str| ["--listen", "--peer-listen", "--http-listen"].contains(&flag);
         let pairs = self.arguments.iter().flat_map(|words| words.windows(2));
         pairs.filter(|pair| is_port(&pair[0])).map(|pair| pair[1].as_str()).collect()
     }
 
-    /// The binary, talking to these nodes.
+    /// Builds a client command that connects to this cluster.
     pub(crate) fn command<const N: usize>(&self, arguments: [&str; N]) -> Command {
         let mut command = leasehold();
         command.args(arguments).env("LEASEHOLD_ENDPOINTS", &self.endpoints);
@@ -222,23 +220,23 @@ impl Cluster {
         run(&mut self.command(arguments))
     }
 
-    /// To one node, by its id.
+    /// Signals one node. Ids start at 1.
     pub(crate) fn signal_node(&self, id: usize, signal: Signal) {
         send_signal(&self.nodes[id - 1], signal);
     }
 
-    /// To all nodes.
+    /// Signals all nodes.
     pub(crate) fn signal(&self, signal: Signal) {
         self.nodes.iter().for_each(|node| send_signal(node, signal));
     }
 
-    /// Ends the first node as an operator would, and waits for that.
+    /// Sends SIGTERM to the first node and returns its exit code.
     pub(crate) fn stop_first_node(&mut self) -> i32 {
         send_signal(&self.nodes[0], Signal::TERM);
         self.nodes[0].wait().unwrap().code().unwrap()
     }
 
-    /// Ends each node in its turn, and returns what they have logged.
+    /// Stops the nodes one at a time and returns their logs.
     pub(crate) fn stop_all_and_read_logs(&mut self, signal: Signal) -> Vec<String> {
         for node in &mut self.nodes {
             send_signal(node, signal);
@@ -248,7 +246,7 @@ impl Cluster {
         (1..=self.nodes.len()).map(log).collect()
     }
 
-    /// Ends all nodes as an operator would, and starts them again on their data, with these flags.
+    /// Stops all nodes with SIGTERM, restarts them on their existing data with `flags`, and waits for a leader.
     pub(crate) fn restart(mut self, flags: &[&str]) -> Self {
         self.signal(Signal::TERM);
         for node in &mut self.nodes {
@@ -258,7 +256,7 @@ impl Cluster {
         Self::wait_for_leader(self)
     }
 
-    /// Ends one node as an operator would, and starts it again on its data, with these flags.
+    /// Stops one node with SIGTERM and restarts it on its existing data with `flags`.
     pub(crate) fn restart_node_without_waiting(&mut self, id: usize, flags: &[&str]) {
         let node = &mut self.nodes[id - 1];
         send_signal(node, Signal::TERM);
@@ -267,7 +265,7 @@ impl Cluster {
         *node = leasehold().args(&self.arguments[id - 1]).args(flags).stderr(log).spawn().unwrap();
     }
 
-    /// Does the same, and waits until all nodes are up.
+    /// Restarts one node, and waits until there is a leader and all nodes are up.
     pub(crate) fn restart_node(&mut self, id: usize, flags: &[&str]) {
         self.restart_node_without_waiting(id, flags);
         eventually("all nodes", || {
@@ -280,22 +278,20 @@ impl Cluster {
         });
     }
 
-    /// What `get` says of a lock.
+    /// Returns the JSON output of `leasehold get`.
     pub(crate) fn get(&self, name: &str) -> Value {
         self.run(["get", name, "-o", "json"]).json()
     }
 
-    /// How many wait for `name`.
     pub(crate) fn waiter_count(&self, name: &str) -> usize {
         self.get(name)["waiters"].as_array().unwrap().len()
     }
 
-    /// How many hold `name`.
     pub(crate) fn holder_count(&self, name: &str) -> usize {
         self.get(name)["holders"].as_array().unwrap().len()
     }
 
-    /// Takes a lock; its token and lease.
+    /// Acquires a lock and returns its token and lease.
     pub(crate) fn acquire(&self, name: &str) -> (String, String) {
         let run = self.run(["acquire", name, "--try", "-o", "json"]);
         assert_eq!(run.code, 0, "{run:?}");
@@ -312,7 +308,7 @@ fn start_nodes(dir: &TempDir, arguments: &[Vec<String>], flags: &[&str]) -> Vec<
     (1..).zip(arguments).map(start).collect()
 }
 
-/// Waits until a node takes connections; false if it has ended.
+/// Waits until a node accepts connections. Returns false if it exits first.
 fn wait_until_listening(node: &mut Child, client: &str) -> bool {
     let mut ended = None;
     eventually("the port", || {
@@ -325,7 +321,7 @@ fn wait_until_listening(node: &mut Child, client: &str) -> bool {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for node in &mut self.nodes {
-            // It has ended already, or ends now.
+            // The node may have exited already.
             let _ = node.kill();
             let _ = node.wait();
         }
@@ -336,13 +332,13 @@ pub(crate) fn send_signal(process: &Child, signal: Signal) {
     kill_process(Pid::from_child(process), signal).unwrap();
 }
 
-/// A zombie that nobody has waited for yet has ended.
+/// Returns whether the process is running. A zombie counts as exited.
 pub(crate) fn is_alive(pid: i32) -> bool {
     let state = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     state.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim_start().starts_with(['Z', 'X']))
 }
 
-/// A run of the binary that goes on.
+/// A process that runs in the background, with its stdout and stderr captured.
 #[derive(Debug)]
 pub(crate) struct BackgroundProcess {
     pub(crate) child: Child,
@@ -365,7 +361,7 @@ impl BackgroundProcess {
         line.trim_end().to_owned()
     }
 
-    /// Reads up to the line that contains `text`.
+    /// Returns the next line that contains `text`, skipping all others.
     pub(crate) fn read_line_containing(&mut self, text: &str) -> String {
         loop {
             let mut line = String::new();
@@ -381,7 +377,6 @@ impl BackgroundProcess {
         send_signal(&self.child, signal);
     }
 
-    /// What it writes, for the caller to read or to close.
     pub(crate) fn take_stdout(&mut self) -> BufReader<ChildStdout> {
         self.stdout.take().unwrap()
     }
@@ -394,7 +389,7 @@ impl BackgroundProcess {
         self.clock.now().since(self.started)
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit and returns its remaining output.
     pub(crate) fn wait(mut self) -> RunOutput {
         let mut stdout = String::new();
         if let Some(mut rest) = self.stdout.take() {
@@ -407,7 +402,7 @@ impl BackgroundProcess {
     }
 }
 
-/// Reports a test that did not run. It writes past the harness, which hides what a passing test prints.
+/// Reports a skipped test. Writes directly to stderr, because the test harness captures the output of passing tests.
 pub(crate) fn report_skipped(reason: &str) {
     std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
 }

@@ -1,4 +1,4 @@
-//! What runs under a lock, as the kernel sees it.
+//! Test support for observing the processes that run under a lock.
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 use std::fs;
@@ -10,11 +10,11 @@ use rustix::process::setsid;
 
 use super::is_alive;
 
-/// Where a helper writes that it is alive.
+/// Holds the path of the file to which a heartbeat process writes.
 pub(crate) const HEARTBEAT_FILE_VARIABLE: &str = "LEASEHOLD_TEST_ALIVE";
 
-/// Processes that run under the lock with this token of the server at `endpoint`, or have come from one, and the
-/// reaper: all have both in their environment. (Servers that are founded in one second give the same tokens.)
+/// Returns the command, its descendants and the reaper, which all have `endpoint` and `token` in their environment. The
+/// token alone is not enough, because clusters bootstrapped in the same second issue the same tokens.
 pub(crate) fn processes_under_lock(endpoint: &str, token: &str) -> Vec<i32> {
     let markers = [format!("LEASEHOLD_ENDPOINTS={endpoint}"), format!("LEASEHOLD_TOKEN={token}")];
     let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -25,30 +25,30 @@ pub(crate) fn processes_under_lock(endpoint: &str, token: &str) -> Vec<i32> {
     pids.filter(has_markers).filter(|pid| is_alive(*pid)).collect()
 }
 
-/// The children of a process.
 pub(crate) fn children(pid: u32) -> Vec<i32> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let lists = threads.map(|thread| fs::read_to_string(thread.path().join("children")).unwrap_or_default());
     lists.flat_map(|list| list.split_whitespace().map(|pid| pid.parse().unwrap()).collect::<Vec<_>>()).collect()
 }
 
-/// Time since the machine started, suspend included: the clock that leases are counted on.
+/// Returns the time since boot, including suspend. Leases are measured on the same clock.
 pub(crate) fn uptime() -> Duration {
     let text = fs::read_to_string("/proc/uptime").unwrap();
     Duration::from_secs_f64(text.split_whitespace().next().unwrap().parse().unwrap())
 }
 
-/// A process that leaves the session and the process group in which it was started, and writes again and again when it
-/// was alive. It ignores what its shell was told to ignore.
+/// Runs the heartbeat process, which leaves its Unix session and process group and repeatedly writes the uptime to a
+/// file. It inherits the ignored signals of its shell.
 ///
-/// A test binary is its own helper: a test of that name calls this, and does nothing unless [`HEARTBEAT_FILE_VARIABLE`] is set.
+/// The test binary itself serves as that process: a dedicated test calls this function, which does nothing unless
+/// [`HEARTBEAT_FILE_VARIABLE`] is set.
 pub(crate) fn run_heartbeat_if_requested() {
     let Some(file) = std::env::var_os(HEARTBEAT_FILE_VARIABLE) else { return };
     setsid().unwrap();
-    // Nobody waits for more than this.
+    // No test waits longer than this.
     while has_run_less_than(Duration::from_secs(120)) {
         write_uptime(Path::new(&file));
-        // The time between two signs of life. Nothing waits for its end.
+        // This is the heartbeat interval, not a wait for some condition.
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -56,7 +56,7 @@ pub(crate) fn run_heartbeat_if_requested() {
 fn has_run_less_than(limit: Duration) -> bool {
     use std::sync::OnceLock;
     static START: OnceLock<Duration> = OnceLock::new();
-    // The start is read first: it must not be later than now.
+    // Read the start time first, so that the subtraction cannot underflow.
     let start = *START.get_or_init(uptime);
     uptime() - start < limit
 }
@@ -67,7 +67,7 @@ fn write_uptime(file: &Path) {
     fs::rename(new, file).unwrap();
 }
 
-/// A helper of the test binary that runs, to be started from a shell under a lock.
+/// A heartbeat process that a shell can start under a lock.
 pub(crate) struct HeartbeatProcess {
     dir: tempfile::TempDir,
 }
@@ -84,8 +84,8 @@ impl HeartbeatProcess {
         self.dir.path().join("alive")
     }
 
-    /// Words for a shell: starts the helper, as an orphan, and goes on when it lives. One that does not come is an
-    /// error, with what it said.
+    /// Returns a shell snippet that starts the process as an orphan and waits for its first heartbeat. On timeout, the
+    /// snippet prints the process's output and exits with 99.
     pub(crate) fn start_script(&self) -> String {
         let quoted = |path: PathBuf| format!("'{}'", path.display());
         let (file, binary) = (quoted(self.heartbeat_file()), quoted(self.dir.path().join("helper")));
@@ -95,7 +95,7 @@ impl HeartbeatProcess {
         format!("{start}; until [ -e {file} ]; do {tries} || {{ cat {file}.said >&2; exit 99; }}; sleep 0.01; done")
     }
 
-    /// When it was last seen alive.
+    /// Returns the uptime at the last heartbeat.
     pub(crate) fn last_alive(&self) -> Option<Duration> {
         let text = fs::read_to_string(self.heartbeat_file()).ok()?;
         Some(Duration::from_secs_f64(text.parse().unwrap()))

@@ -1,4 +1,4 @@
-//! A terminal with a shell on it, as a person has them.
+//! A pseudo-terminal that runs an interactive shell.
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 use std::fs::File;
@@ -14,26 +14,26 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use super::eventually_with_message;
 
-/// Path of the terminal that the helper makes its own.
+/// Holds the path of the pty that the shell opens as its controlling terminal.
 const TERMINAL_VARIABLE: &str = "LEASEHOLD_TEST_TERMINAL";
 const PROMPT: &str = "ready> ";
 
-/// A terminal, and what is written on it.
+/// A pty and the output that has been written to it.
 pub(crate) struct Terminal {
     input: File,
     screen: Arc<Mutex<String>>,
-    /// Up to here it was read.
+    /// The offset in `screen` up to which `expect` has consumed the output.
     read_offset: usize,
     shell: Child,
 }
 
-/// What a test binary becomes to be the shell on a terminal: the leader of a session that has it. Without `unsafe` a
-/// process cannot be made that between its fork and its exec, so a test of that name calls this; it does nothing unless
-/// asked to.
+/// Starts a new Unix session with the pty as its controlling terminal, and execs a shell. Doing this between fork and
+/// exec would require `unsafe`, so the test binary is run again and a dedicated test calls this function. It does
+/// nothing unless `TERMINAL_VARIABLE` is set.
 pub(crate) fn exec_shell_if_requested() {
     let Some(path) = std::env::var_os(TERMINAL_VARIABLE) else { return };
     setsid().unwrap();
-    // The first terminal that a session's leader opens is the session's.
+    // The first terminal that a session leader opens becomes its controlling terminal.
     let terminal = open(&path, OFlags::RDWR, Mode::empty()).unwrap();
     let stdio = || Stdio::from(terminal.try_clone().unwrap());
     let failed = Command::new("sh")
@@ -49,7 +49,7 @@ pub(crate) fn exec_shell_if_requested() {
 }
 
 impl Terminal {
-    /// Opens one, with an interactive shell.
+    /// Opens a pty, starts an interactive shell on it, and waits for the prompt.
     pub(crate) fn open(variables: &[(&str, &str)]) -> Self {
         let master: OwnedFd = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
         grantpt(&master).unwrap();
@@ -69,7 +69,7 @@ impl Terminal {
         let (mut source, written) = (input.try_clone().unwrap(), screen.clone());
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
-            // Once nobody has the terminal open any more, reading fails.
+            // The read fails once no process has the terminal open.
             while let Ok(count @ 1..) = source.read(&mut buffer) {
                 written.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
@@ -79,12 +79,12 @@ impl Terminal {
         terminal
     }
 
-    /// Types; `\n` is the enter key, `\x03` Ctrl-C, `\x1a` Ctrl-Z.
+    /// Sends keystrokes. A newline is Enter, `\x03` is Ctrl-C, and `\x1a` is Ctrl-Z.
     pub(crate) fn type_keys(&mut self, keys: &str) {
         self.input.write_all(keys.as_bytes()).unwrap();
     }
 
-    /// Waits for a text that follows on what was seen.
+    /// Waits for `text` to appear after the previous match.
     pub(crate) fn expect(&mut self, text: &str) {
         let mut found = None;
         let (screen, read_offset) = (self.screen.clone(), self.read_offset);
@@ -99,7 +99,7 @@ impl Terminal {
         self.read_offset += found.unwrap() + text.len();
     }
 
-    /// What it shows, from the beginning.
+    /// Returns all output so far.
     pub(crate) fn screen_text(&self) -> String {
         self.screen.lock().unwrap().clone()
     }
@@ -107,7 +107,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // It has ended already, or ends now; who is left hears that the terminal is gone.
+        // The shell may have exited already. Any remaining processes receive a hangup.
         let _ = self.shell.kill();
         let _ = self.shell.wait();
     }

@@ -15,15 +15,15 @@ pub(super) enum AddressFamily {
 
 pub(super) struct ResolverConfig {
     pub(super) resolv_conf: ResolvConf,
-    /// The text of `/etc/hosts`.
+    /// The contents of `/etc/hosts`.
     pub(super) hosts_file: String,
-    /// Whether all matching lines of `/etc/hosts` count, or only the first.
+    /// Whether all matching lines of `/etc/hosts` are used, rather than only the first.
     pub(super) allows_multiple_addresses: bool,
     /// Whether `/etc/nsswitch.conf` puts DNS before `/etc/hosts`.
     pub(super) dns_first: bool,
-    /// The address families to try, until one has an address.
+    /// The address families to try in order, until one yields an address.
     pub(super) families: &'static [AddressFamily],
-    /// The text of the file that `HOSTALIASES` names.
+    /// The contents of the file named by `HOSTALIASES`.
     aliases_file: String,
 }
 
@@ -56,12 +56,11 @@ impl ResolverConfig {
     }
 }
 
-/// Splits a line into words, without its comment.
+/// Splits a line into whitespace-separated fields, ignoring any `#` comment.
 pub(super) fn split_fields(line: &str) -> impl Iterator<Item = &str> {
     line.split('#').next().unwrap_or_default().split_ascii_whitespace()
 }
 
-/// A file that cannot be read counts as empty.
 fn read_or_empty(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }

@@ -1,4 +1,4 @@
-//! The format of `/etc/hosts`.
+//! Parsing of `/etc/hosts`.
 
 use std::net::{IpAddr, Ipv4Addr};
 

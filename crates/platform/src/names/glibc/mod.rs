@@ -21,7 +21,7 @@ pub(super) async fn resolve(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     let config = tokio::task::spawn_blocking(ResolverConfig::read).await.map_err(|_| ResolveError::Unanswered)?;
     let relative = host.strip_suffix('.').unwrap_or(host);
     if is_localhost(host) {
-        // Both families, whatever the interfaces have: a node may listen on either.
+        // Return both families regardless of the configured interfaces, because a node may listen on either.
         let listed = hosts::find_addresses(&config.hosts_file, relative, AddressFamily::Any);
         return Ok(if listed.is_empty() { LOOPBACK_ADDRESSES.to_vec() } else { listed });
     }
@@ -57,6 +57,6 @@ async fn lookup_in_dns(config: &ResolverConfig, host: &str) -> Result<Vec<IpAddr
             break;
         }
     }
-    // A machine without configured name servers has no outage to wait out.
+    // If no name servers are configured, the failure is not a temporary outage.
     result.map_err(|error| if config.resolv_conf.servers.is_empty() { ResolveError::Unknown } else { error })
 }

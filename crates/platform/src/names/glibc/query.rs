@@ -1,4 +1,4 @@
-//! One DNS query to one server.
+//! Sends a single DNS query to a single server.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,14 +13,14 @@ use tokio::time::timeout;
 
 use super::resolv_conf::ResolvConf;
 
-/// The longest wait before a datagram is first sent again. Each further wait is twice as long.
+/// The maximum delay before the first retransmission. The delay doubles after each retransmission.
 const RETRANSMIT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The UDP payload size that glibc advertises.
 const EDNS_PAYLOAD_BYTES: u16 = 1_200;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum QueryOutcome {
-    /// The answer section has records. There is no address if a CNAME is all that it has.
+    /// The answer section has records. The list is empty if it contains only a CNAME.
     Records(Vec<IpAddr>),
     /// NXDOMAIN, or no record of this type.
     NoRecords,
@@ -30,7 +30,7 @@ pub(super) enum QueryOutcome {
     NoResponse,
 }
 
-/// Waits for a response without a timeout. An error means that the server is unreachable.
+/// Sends the query and waits for a response, with no timeout. An error means that the server is unreachable.
 pub(super) async fn query(conf: &ResolvConf, server: SocketAddr, question: Query) -> io::Result<QueryOutcome> {
     let mut request = Message::query();
     request.metadata.recursion_desired = true;
@@ -90,14 +90,14 @@ struct Response {
 }
 
 impl Response {
-    /// Returns `None` unless `bytes` is a response to `request`. It reads only as far as the answer section, so that
-    /// malformed records after it do no harm.
+    /// Returns `None` unless `bytes` is a response to `request`. Parsing stops after the answer section, so malformed
+    /// records in later sections are ignored.
     fn parse(bytes: &[u8], request: &Message) -> Option<Self> {
         let mut decoder = BinDecoder::new(bytes);
         let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
         let questions = Message::read_queries(&mut decoder, counts.queries.into()).ok()?;
         let is_error = !matches!(metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
-        // Some servers omit the question from an error.
+        // Some servers omit the question from error responses.
         if metadata.id != request.metadata.id || !(questions == request.queries || is_error && questions.is_empty()) {
             return None;
         }

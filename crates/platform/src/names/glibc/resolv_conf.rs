@@ -1,4 +1,4 @@
-//! The format of `/etc/resolv.conf`. As in glibc, what is invalid is ignored, and the rest still applies.
+//! Parsing of `/etc/resolv.conf`. As in glibc, invalid entries are ignored and the rest still apply.
 
 use std::net::{SocketAddr, SocketAddrV6};
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl ResolvConf {
         }
         conf.servers.truncate(SERVERS_MAX);
         if let Some(domains) = domains {
-            // Leading white space is an empty first domain, which is the root.
+            // Leading whitespace yields an empty first domain, which means the root.
             let domains = domains.split([' ', '\t']).enumerate().filter(|(at, domain)| *at == 0 || !domain.is_empty());
             conf.search = domains.map(|(_, domain)| domain.to_owned()).collect();
         }

@@ -1,4 +1,4 @@
-//! Which names are queried for a host, and on which servers.
+//! Applies the search list to a host name and queries the name servers in order.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use super::query::{QueryOutcome, query};
 use super::resolv_conf::{DNS_PORT, ResolvConf};
 use crate::names::ResolveError;
 
-/// How long a name may take before the next one of the search list is queried, too. The results still count in the
-/// order of the list, but a silent server costs one timeout instead of one per search domain.
+/// How long to wait for one candidate name before also querying the next. Results are still used in list order, but an
+/// unresponsive server costs one timeout instead of one per search domain.
 const SEARCH_STAGGER_DELAY: Duration = Duration::from_millis(250);
 const SERVERS_DEFAULT: &[SocketAddr] = &[SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DNS_PORT)];
 
@@ -52,7 +52,6 @@ pub(super) async fn search(conf: &ResolvConf, host: &str, family: AddressFamily)
 
 struct Candidate {
     name: Name,
-    /// Whether the name comes from the search list.
     is_from_search_list: bool,
 }
 
@@ -74,14 +73,14 @@ fn candidates(conf: &ResolvConf, host: &str) -> Vec<Candidate> {
 
 fn parse_name(text: &str) -> Option<Name> {
     let text = text.strip_suffix('.').unwrap_or(text);
-    // Raw labels, because the parser rejects underscores in some positions.
+    // Use raw labels, because the parser rejects underscores in some positions.
     let name =
         if text.is_ascii() { Name::from_labels(text.split('.').map(str::as_bytes)) } else { Name::from_utf8(text) };
     name.and_then(|name| name.append_domain(&Name::root())).ok()
 }
 
-/// Queries one server after the other. A later server must not overtake a slow one, because the two can disagree: with
-/// split-horizon DNS, the client would reach another cluster.
+/// Queries the servers sequentially. A later server must not overtake a slow one, because the two can disagree: with
+/// split-horizon DNS, the client would reach a different cluster.
 async fn query_servers(conf: &ResolvConf, name: &Name, family: AddressFamily) -> QueryOutcome {
     let servers = if conf.servers.is_empty() { SERVERS_DEFAULT } else { &conf.servers };
     let types: &[RecordType] = match family {
@@ -89,7 +88,7 @@ async fn query_servers(conf: &ResolvConf, name: &Name, family: AddressFamily) ->
         AddressFamily::V4 => &[RecordType::A],
         AddressFamily::V6 => &[RecordType::AAAA],
     };
-    // Queries stay open after their timeout, so a late response counts in the next attempt.
+    // Queries stay open after they time out, so the next attempt can use a late response.
     let mut open: Vec<_> = servers.iter().map(|_| FuturesUnordered::new()).collect();
     let mut failure = QueryOutcome::NoResponse;
     for (position, server) in (0..conf.attempts).flat_map(|_| servers.iter().enumerate()) {
@@ -123,7 +122,7 @@ fn merge_outcomes(outcomes: [QueryOutcome; 2]) -> QueryOutcome {
         [QueryOutcome::Records(v4), QueryOutcome::Records(v6)] => QueryOutcome::Records([v4, v6].concat()),
         [records @ QueryOutcome::Records(_), _] | [_, records @ QueryOutcome::Records(_)] => records,
         [QueryOutcome::NoRecords, _] => QueryOutcome::NoRecords,
-        // glibc continues with the search list here. The other servers may have an A record, so they come first.
+        // glibc moves on to the next search domain here. Another server may have an A record, so try those first.
         [_, QueryOutcome::NoRecords] => QueryOutcome::ServFail,
         [QueryOutcome::NoResponse, failure] | [failure, _] => failure,
     }

@@ -1,10 +1,9 @@
-//! Notes from which files `src/generated` was made, and what they were at that time.
+//! Checksums of the .proto files and of the code generated from them.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Returns a line for each .proto file and each file of `src/generated`, with its checksum. `own` is the folder of this
-/// crate.
+/// Returns one line with the checksum and name of each .proto file and each file in `src/generated`.
 pub(crate) fn manifest(crate_dir: &Path) -> io::Result<String> {
     let mut files = list_files(&crate_dir.join("../../proto"))?;
     files.extend(generated_files(crate_dir)?);
@@ -22,7 +21,7 @@ fn generated_files(crate_dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     Ok(files)
 }
 
-/// Returns the files below `root`, by their names from there.
+/// Lists the files under `root` recursively, as pairs of relative name and full path.
 fn list_files(root: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let mut found = Vec::new();
     let mut dirs = vec![root.to_owned()];

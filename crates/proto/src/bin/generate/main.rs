@@ -1,7 +1,7 @@
-//! Makes `src/generated` from the .proto files: `cargo run -p leasehold-proto --features generate`.
+//! Generates `src/generated` from the .proto files: `cargo run -p leasehold-proto --features generate`.
 //!
-//! The compiler of .proto files needs 40 crates. So its output lies in the repository, and other builds need none of
-//! them. You need no protoc on the machine.
+//! The protobuf compiler pulls in 40 crates, so its output is checked in and other builds do not need them. `protoc` is
+//! not required.
 
 mod checksums;
 
@@ -27,10 +27,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         Ok(compiler)
     };
 
-    // Reflection shows only what clients may call, and not the messages between nodes.
+    // Reflection exposes only the client API, not the peer API.
     let client = compile(&CLIENT_PROTO_FILES)?;
     std::fs::write(out.join("leasehold.bin"), client.encode_file_descriptor_set())?;
-    // The call named Connect would collide with a generated `connect` constructor.
+    // The `Connect` RPC would collide with a generated `connect` constructor.
     tonic_prost_build::configure()
         .build_transport(false)
         .codec_path("crate::codec::SliceCodec")

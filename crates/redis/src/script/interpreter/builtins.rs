@@ -79,15 +79,15 @@ impl Interpreter<'_> {
         }
     }
 
-    /// `redis.status_reply` and `redis.error_reply`.
+    /// Implements `redis.status_reply` and `redis.error_reply`.
     fn status_or_error_table(&mut self, field: &'static str, arguments: &[Value]) -> Result<Value, Abort> {
         let [Value::String(text)] = arguments else {
-            // In Redis, this error is a value and does not end the script.
+            // Redis returns this error as a value instead of ending the script.
             return self.single_field_table("err", Value::client_string("ERR wrong number or type of arguments"));
         };
         let mut text = text.clone();
         if field == "err" {
-            // An error begins with a code. A text of one word has none.
+            // An error must start with a code. A single word is treated as having none.
             let bytes = text.bytes.strip_prefix(b"-").unwrap_or(&text.bytes);
             let prefix = if bytes.contains(&b' ') { &b""[..] } else { b"ERR " };
             self.charge_memory(prefix.len() + bytes.len())?;
@@ -96,7 +96,6 @@ impl Interpreter<'_> {
         self.single_field_table(field, Value::String(text))
     }
 
-    /// A table with one named field.
     pub(super) fn single_field_table(&mut self, field: &'static str, value: Value) -> Result<Value, Abort> {
         let table = self.new_table(Table::default())?;
         self.set_field(0, &table, &Value::client_string(field), value)?;
@@ -164,7 +163,7 @@ impl Interpreter<'_> {
         Ok(Value::String(LuaString { bytes: map(&text.bytes).into(), origin: text.origin.derived() }))
     }
 
-    /// `%s`, `%d` and `%%`.
+    /// Implements `string.format` for `%s`, `%d`, `%i` and `%%`.
     fn builtin_format(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
         let format = self.string_argument(line, "format", arguments, 0)?;
         self.charge_steps_for_bytes(format.bytes.len())?;

@@ -1,4 +1,4 @@
-//! The commands that a script calls.
+//! Redis commands called from a script.
 
 use bytes::Bytes;
 
@@ -15,12 +15,12 @@ use crate::{
 };
 
 impl Interpreter<'_> {
-    /// `redis.call`: an error of the command ends the script.
+    /// Implements `redis.call`, where a command error ends the script.
     pub(super) fn redis_call(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
         self.execute_command(line, arguments)?.map_err(|message| self.script_error(line, &message))
     }
 
-    /// `redis.pcall`: an error of the command is a value.
+    /// Implements `redis.pcall`, which returns a command error as a value.
     pub(super) fn redis_pcall(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
         match self.execute_command(line, arguments)? {
             Ok(value) => Ok(value),
@@ -31,7 +31,7 @@ impl Interpreter<'_> {
         }
     }
 
-    /// Carries out a command. The inner error is one of the command itself.
+    /// Executes a command. The inner error is the command's error reply, which `redis.pcall` can catch.
     fn execute_command(&mut self, line: u32, arguments: &[Value]) -> Result<Result<Value, String>, Abort> {
         let mut words = Vec::with_capacity(arguments.len());
         let mut from_client = true;
@@ -67,10 +67,10 @@ impl Interpreter<'_> {
         }
     }
 
-    /// A refusal, because scripts cannot call this command. It ends the script under `pcall`, too, because the script
+    /// Returns the rejection for a command that scripts cannot call. Even `pcall` does not catch it, because the script
     /// relies on what the command would do.
     fn command_not_allowed(&self, line: u32, name: &[u8]) -> Abort {
-        // The text begins as in Redis, because libraries look for it.
+        // The message starts like that of Redis, because libraries match on it.
         let redis = match CommandSpec::find(name) {
             Some(_) => "This Redis command is not allowed from script",
             None => "Unknown Redis command called from script",
@@ -83,7 +83,8 @@ impl Interpreter<'_> {
         Abort::Rejected(CommandRejection { kind: "not_understood", message })
     }
 
-    /// The indices of keys. Refuses those that are not in `KEYS`, because only the states of `KEYS` are known.
+    /// Returns the keyspace indices of `keys`. Rejects keys that are not in `KEYS`, because their state has not been
+    /// read.
     fn declared_key_indices(&mut self, line: u32, keys: &[Bytes]) -> Result<Vec<usize>, Abort> {
         let mut indices = Vec::with_capacity(keys.len());
         for key in keys {
@@ -98,12 +99,12 @@ impl Interpreter<'_> {
         Ok(indices)
     }
 
-    /// Makes a value from a reply. A string that was read from a key notes which key.
+    /// Converts a reply to a Lua value. A string read from a key records that key as its origin.
     fn reply_to_value(&mut self, reply: Reply, operation: &Operation, keys: &[usize]) -> Result<Value, Abort> {
         let text = |bytes: Bytes, key: Option<&usize>| {
             let is_empty_range = bytes.is_empty() && matches!(operation, Operation::GetRange { .. });
             let origin = match key {
-                // An empty part of an owner is no proof that the client knows the owner.
+                // Matching an empty substring does not prove that the client knows the owner.
                 Some(key) if !is_empty_range => Origin::Key(*key),
                 _ => Origin::Derived,
             };
@@ -125,7 +126,7 @@ impl Interpreter<'_> {
                 }
                 self.new_table(Table::new(values))
             }
-            // No command that scripts can call has such a reply.
+            // No command that scripts can call produces these replies here.
             Reply::Error(_) | Reply::Map(_) | Reply::NilArray | Reply::Push(_) | Reply::Multiple(_) => Ok(Value::Nil),
         }
     }

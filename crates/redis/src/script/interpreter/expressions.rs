@@ -7,7 +7,7 @@ use crate::script::{
 };
 
 impl Interpreter<'_> {
-    /// The values of several expressions. A call at the end adds all its results.
+    /// Evaluates an expression list. A call in the last position contributes all of its results.
     pub(super) fn eval_list(&mut self, expressions: &[Expression], frame: &mut Frame) -> Result<Vec<Value>, Abort> {
         let Some((last, others)) = expressions.split_last() else { return Ok(Vec::new()) };
         let mut values = Vec::with_capacity(expressions.len());
@@ -22,7 +22,7 @@ impl Interpreter<'_> {
         Ok(values)
     }
 
-    /// All results of a call.
+    /// Evaluates an expression and, if it is a call, returns all of its results.
     pub(super) fn eval_multi_value(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Vec<Value>, Abort> {
         let ExpressionKind::Call(function, arguments) = &expression.kind else {
             return Ok(vec![self.eval(expression, frame)?]);
@@ -45,7 +45,7 @@ impl Interpreter<'_> {
         })
     }
 
-    /// The value of an expression. A call has its first result.
+    /// Evaluates an expression to a single value. A call yields its first result.
     pub(super) fn eval(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Abort> {
         self.charge_steps(1)?;
         match &expression.kind {
@@ -65,7 +65,7 @@ impl Interpreter<'_> {
         }
     }
 
-    /// The value of an expression with parts.
+    /// Evaluates an expression that has subexpressions.
     fn eval_compound(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Abort> {
         let line = expression.line;
         match &expression.kind {

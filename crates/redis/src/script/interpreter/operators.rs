@@ -1,4 +1,4 @@
-//! Operators between two values.
+//! Binary operators.
 
 use bytes::Bytes;
 
@@ -10,8 +10,8 @@ use crate::script::{
 };
 
 impl Interpreter<'_> {
-    /// Whether two values are equal. If an owner that was read equals a string that the client sent, the owner counts
-    /// as checked.
+    /// Returns whether two values are equal. If an owner read from a key equals a client-supplied string, marks that
+    /// owner as checked.
     pub(super) fn values_equal(&mut self, left: &Value, right: &Value) -> Result<bool, Abort> {
         Ok(match (left, right) {
             (Value::Nil, Value::Nil) => true,

@@ -1,13 +1,13 @@
-//! Makes a reply from what a script returns.
+//! Converts a script's return value to a reply.
 
 use super::{Abort, Interpreter, VALUE_BYTES};
 use crate::{Reply, script::value::Value};
 
-/// How deep tables may be nested in a reply.
+/// The maximum nesting depth of tables in a reply.
 const REPLY_DEPTH_MAX: u32 = 16;
 
 impl Interpreter<'_> {
-    /// A value as a reply, as Redis converts it.
+    /// Converts a value to a reply by the same rules as Redis.
     pub(super) fn value_to_reply(&mut self, value: &Value) -> Result<Reply, Abort> {
         self.value_to_reply_at_depth(value, 0)
     }
@@ -41,7 +41,7 @@ impl Interpreter<'_> {
         }
         let mut items = Vec::new();
         for index in 1.. {
-            // A list ends at its first hole.
+            // The array ends at the first nil.
             match self.tables[table].get_index(index) {
                 Value::Nil => break,
                 value => items.push(self.value_to_reply_at_depth(&value, depth + 1)?),
@@ -51,7 +51,7 @@ impl Interpreter<'_> {
     }
 }
 
-/// A number without its fraction. One that is not a number or too great becomes what C makes of it on common machines.
+/// Truncates toward zero. NaN and out-of-range numbers become `i64::MIN`, as with a C cast on common hardware.
 fn truncate_to_i64(number: f64) -> i64 {
     let is_in_range = number >= i64::MIN as f64 && number < -(i64::MIN as f64);
     if is_in_range { number as i64 } else { i64::MIN }

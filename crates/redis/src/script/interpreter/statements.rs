@@ -1,4 +1,4 @@
-//! Runs statements, and the functions of the script.
+//! Executes statements and script-defined functions.
 
 use super::{Abort, Frame, Interpreter, VALUE_BYTES};
 use crate::script::{
@@ -6,7 +6,7 @@ use crate::script::{
     value::{Closure, Value},
 };
 
-/// Where the script goes on after a statement.
+/// The control flow after a statement.
 pub(super) enum Flow {
     Next,
     Break,
@@ -14,7 +14,7 @@ pub(super) enum Flow {
 }
 
 impl Interpreter<'_> {
-    /// Runs a function. Returns its results.
+    /// Calls a script-defined function and returns its results.
     pub(super) fn run_function(
         &mut self,
         function: &Function,
@@ -44,7 +44,6 @@ impl Interpreter<'_> {
         Ok(Flow::Next)
     }
 
-    /// A block inside another.
     fn run_nested_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow, Abort> {
         self.run_nested(|interpreter| interpreter.run_block(block, frame))
     }
@@ -126,7 +125,7 @@ impl Interpreter<'_> {
         Ok(())
     }
 
-    /// One of the three numbers of a numeric `for`.
+    /// Evaluates the initial value, limit or step of a numeric `for`.
     fn eval_for_bound(&mut self, label: &str, expression: &Expression, frame: &mut Frame) -> Result<f64, Abort> {
         let value = self.eval(expression, frame)?;
         value
@@ -184,7 +183,7 @@ impl Interpreter<'_> {
             self.charge_steps(1)?;
             let pair = match &pairs {
                 Some(pairs) => pairs.get(index).cloned(),
-                // The loop may change the list.
+                // Read the table on each iteration, because the loop body may modify it.
                 None => match self.tables[table].get_index(index + 1) {
                     Value::Nil => None,
                     value => Some((Value::Number((index + 1) as f64), value)),
@@ -203,7 +202,7 @@ impl Interpreter<'_> {
         Ok(Flow::Next)
     }
 
-    /// Makes a value of a function. It captures its variables here.
+    /// Creates a closure, capturing its variables from `frame`.
     pub(super) fn new_closure(&mut self, function: &std::sync::Arc<Function>, frame: &Frame) -> Result<Value, Abort> {
         self.charge_memory(size_of::<Closure>() + function.captures.len() * size_of::<usize>())?;
         let captured = function.captures.iter().map(|variable| cell_index(*variable, frame)).collect();
@@ -211,7 +210,6 @@ impl Interpreter<'_> {
     }
 }
 
-/// The cell of a variable.
 pub(super) fn cell_index(variable: VariableRef, frame: &Frame) -> usize {
     match variable {
         VariableRef::Slot(slot) => frame.slots[slot],

@@ -11,17 +11,15 @@ use crate::{
     text::printable,
 };
 
-/// The binding strength of unary operators.
 const UNARY_PRECEDENCE: u8 = 8;
 
-/// An operator between two expressions.
 enum InfixOp {
     And,
     Or,
     Binary(BinaryOp),
 }
 
-/// An operator, and its binding strength to the left and to the right.
+/// Returns the operator for `symbol`, with its left and right precedence.
 fn infix_operator(symbol: &str) -> Option<(InfixOp, u8, u8)> {
     let other = |operator, left, right| Some((InfixOp::Binary(operator), left, right));
     match symbol {
@@ -49,7 +47,7 @@ impl Parser {
         self.parse_subexpression(0)
     }
 
-    /// One or more expressions, with commas between them.
+    /// Parses one or more comma-separated expressions.
     pub(super) fn parse_expression_list(&mut self) -> Result<Vec<Expression>, ParseError> {
         let mut expressions = vec![self.parse_expression()?];
         while self.eat(",") {
@@ -58,7 +56,7 @@ impl Parser {
         Ok(expressions)
     }
 
-    /// Makes a node of the tree. Refuses it if the tree below is too deep.
+    /// Creates a syntax tree node, or fails if the tree would be too deep.
     fn new_node(&self, line: u32, kind: ExpressionKind) -> Result<Expression, ParseError> {
         let child_depth = kind.children().into_iter().map(|child| child.depth).max().unwrap_or_default();
         if child_depth >= NESTING_MAX {
@@ -67,7 +65,7 @@ impl Parser {
         Ok(Expression { line, depth: child_depth + 1, kind })
     }
 
-    /// An expression of operators that bind more strongly than `binding`.
+    /// Parses an expression whose binary operators have a precedence above `min_precedence`.
     fn parse_subexpression(&mut self, min_precedence: u8) -> Result<Expression, ParseError> {
         self.parse_nested(|parser| {
             let mut left = parser.parse_unary()?;
@@ -125,7 +123,7 @@ impl Parser {
         self.new_node(line, kind)
     }
 
-    /// A variable or a parenthesis, with the fields and calls after it.
+    /// Parses a name or parenthesized expression, followed by any index operations and calls.
     pub(super) fn parse_suffixed(&mut self) -> Result<Expression, ParseError> {
         let mut expression = self.parse_primary()?;
         loop {
@@ -173,7 +171,7 @@ impl Parser {
         self.new_node(line, kind)
     }
 
-    /// One of the few globals.
+    /// Parses one of the supported globals.
     fn parse_global(&mut self, name: &str) -> Result<ExpressionKind, ParseError> {
         let kind = match name {
             "KEYS" => ExpressionKind::Keys,
@@ -246,7 +244,7 @@ impl Parser {
         self.new_node(line, ExpressionKind::Table(list, fields))
     }
 
-    /// The parameters and the body of a function. Its keyword and name were taken before.
+    /// Parses a function's parameters and body. The caller has already consumed the keyword and any name.
     pub(super) fn parse_function_body(&mut self) -> Result<Arc<Function>, ParseError> {
         self.scopes.begin_function();
         self.expect("(")?;
@@ -266,7 +264,7 @@ impl Parser {
 }
 
 impl ExpressionKind {
-    /// The expressions right below this one.
+    /// Returns the direct subexpressions.
     fn children(&self) -> Vec<&Expression> {
         match self {
             Self::Table(list, fields) => {

@@ -1,21 +1,20 @@
-//! Resolves names: to a variable of the function itself, or to one that it captures from a function around it.
+//! Resolves names to local variables or to variables captured from an enclosing function.
 
 use super::VariableRef;
 
-/// The most variables of a function at one point.
+/// The maximum number of local variables that a function can have in scope at the same time.
 const VARIABLES_MAX: usize = 200;
 
-/// The names that are known at a point of a script.
+/// The names in scope at the parser's current position.
 #[derive(Debug, Default)]
 pub(super) struct Scopes {
-    /// From the outermost to the innermost.
+    /// Ordered from outermost to innermost.
     functions: Vec<FunctionScope>,
 }
 
 #[derive(Debug, Default)]
 struct FunctionScope {
-    /// In the order of declaration. A later one hides an earlier one of the same name. The index of a variable is its
-    /// slot.
+    /// The variables in declaration order, indexed by slot. A later variable shadows an earlier one of the same name.
     variables: Vec<String>,
     slot_count: usize,
     captured: Vec<(String, VariableRef)>,
@@ -26,13 +25,13 @@ impl Scopes {
         self.functions.push(FunctionScope::default());
     }
 
-    /// Returns the number of slots, and the captured variables as the function around it knows them.
+    /// Returns the function's slot count and its captured variables, as references in the enclosing function.
     pub(super) fn end_function(&mut self) -> (usize, Vec<VariableRef>) {
         let function = self.functions.pop().unwrap_or_default();
         (function.slot_count, function.captured.into_iter().map(|(_, variable_ref)| variable_ref).collect())
     }
 
-    /// Returns what [`Scopes::end_scope`] needs.
+    /// Returns a marker to pass to [`Scopes::end_scope`].
     pub(super) fn begin_scope(&self) -> usize {
         self.functions.last().map_or(0, |function| function.variables.len())
     }
@@ -55,12 +54,12 @@ impl Scopes {
         Ok(slot)
     }
 
-    /// The index of the innermost function that has such a variable.
+    /// Returns the index of the innermost function that declares `name`.
     pub(super) fn declaring_function(&self, name: &str) -> Option<usize> {
         self.functions.iter().rposition(|function| function.slot_of(name).is_some())
     }
 
-    /// Resolves a name. A variable of a function further out is captured by all functions in between.
+    /// Resolves a name. A variable of an enclosing function is captured by every function in between.
     pub(super) fn resolve(&mut self, name: &str) -> Option<VariableRef> {
         let owner = self.declaring_function(name)?;
         let mut variable_ref = VariableRef::Slot(self.functions[owner].slot_of(name)?);

@@ -1,4 +1,4 @@
-//! The language, and which parts of it are refused.
+//! Tests for the supported Lua subset and the rejection of everything else.
 
 use super::{expect_rejection, held, reply_and_effect, run, script_reply};
 use crate::{Effect, Entry, Reply, Script, sha1};

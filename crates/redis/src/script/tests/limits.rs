@@ -1,4 +1,4 @@
-//! Each script ends soon, and takes little memory and stack.
+//! Tests that every script terminates quickly and uses bounded memory and stack.
 
 use bytes::Bytes;
 
@@ -41,20 +41,20 @@ fn operations_on_long_strings_count_against_budget() {
         let rejection = script.evaluate(&[key], &[a, b], &[Entry::Absent]).expect_err("refused");
         assert!(matches!(rejection.kind, "steps" | "memory"), "{expression}: {rejection}");
     }
-    // A number has few digits, so the rest is not looked at.
+    // Long strings are not parsed as numbers, so this stays within the budget.
     let body = "local n = 0 for i = 1, 1000 do n = n + (tonumber(ARGV[1]) or 1) end return n";
     assert_eq!(reply_and_effect(body, &[&"1".repeat(512 * 1024)], &[]).0, Reply::Integer(1000));
 }
 
-/// Each `GET` of a key that the script itself has taken must not be an uncounted copy. It would be gigabytes for one
-/// request.
+/// A `GET` of a key that the script has set must not copy the value without charging for it, or a single request could
+/// allocate gigabytes.
 #[test]
 fn repeated_get_does_not_copy_value() {
     let body = "redis.call('SET', KEYS[1], ARGV[1], 'PX', 60000) local t = {} for i = 1, 1000 do t[i] = redis.call('GET', KEYS[1]) end return #t";
     let long = Bytes::from("x".repeat(512 * 1024));
     let bytes = allocation_counter::measure(|| {
         let script = Script::parse(body.as_bytes()).expect("understood");
-        // Its outcome does not matter.
+        // Only the allocations matter, not the result.
         let _ = script.evaluate(&[Bytes::from_static(b"k")], std::slice::from_ref(&long), &[Entry::Absent]);
     });
     assert!(bytes.bytes_max < 16 << 20, "{} bytes", bytes.bytes_max);
@@ -68,7 +68,7 @@ fn script_with_1000_keys_fits_budget() {
     assert_eq!(reply_and_effect(body, &["me", "5"], &entries).0, Reply::Integer(1000));
 }
 
-/// Half the stack of the threads that run scripts.
+/// Half the stack size of the threads that run scripts.
 const STACK_BYTES: usize = 1 << 20;
 
 fn run_with_small_stack(run: impl FnOnce() + Send + 'static) {

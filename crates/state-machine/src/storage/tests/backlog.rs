@@ -65,7 +65,7 @@ proptest! {
     }
 }
 
-/// An empty checkpoint that continues from a snapshot of the log's state, with one more deferred change.
+/// Returns an empty checkpoint whose backlog has a base snapshot of the log's state and one further change.
 fn checkpoint_with_base_snapshot(dir: &Path) -> (TestLog, Checkpoint, SnapshotFile) {
     let checkpoint = Checkpoint::open(&dir.join("checkpoint")).unwrap();
     let mut log = TestLog::bootstrapped();
@@ -103,7 +103,7 @@ fn corrupt_base_snapshot_fails_snapshot_and_backlog_flush() {
         assert!(checkpoint.load().unwrap().is_none());
         assert_eq!(file_names_in(&snapshots).len(), 1);
     }
-    // The failures have not dropped any change.
+    // No change was lost by the failures.
     std::fs::write(&base.path, intact).unwrap();
     checkpoint.flush_backlog().unwrap();
     assert_same_state(&mut checkpoint.load().unwrap().unwrap(), &mut log.state);

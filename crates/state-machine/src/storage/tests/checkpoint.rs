@@ -1,4 +1,4 @@
-//! What a checkpoint keeps, refuses and replaces.
+//! Tests for writing, replacing and reopening a checkpoint.
 
 use proptest::prelude::*;
 
@@ -44,7 +44,7 @@ fn replace_removes_all_old_rows() {
 fn interrupted_replace_invalidates_checkpoint_until_retried() {
     let (dir, checkpoint) = checkpoint_with(&sample_rows(2_500, 1));
 
-    // Ends while rows come in.
+    // Fail partway through the rows.
     let rows = sample_rows(2_500, 2)
         .into_iter()
         .enumerate()
@@ -157,7 +157,7 @@ enum CheckpointStep {
 }
 
 fn value_strategy() -> impl Strategy<Value = Vec<u8>> {
-    // Short ones mostly; some that split a page of sled.
+    // Mostly short values, and some large enough to split a sled page.
     prop_oneof![9 => prop::collection::vec(any::<u8>(), 0..40), 1 => (any::<u8>(), 1_000..40_000_usize).prop_map(|(b, n)| vec![b; n])]
 }
 

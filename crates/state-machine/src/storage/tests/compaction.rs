@@ -1,10 +1,10 @@
-//! A checkpoint gives room back to the disk, and a crash meanwhile costs nothing.
+//! Tests that compaction reclaims disk space and is crash-safe.
 
 use std::fs;
 
 use super::*;
 
-/// More than the file of a checkpoint may take for a few rows.
+/// A file size that triggers compaction when the checkpoint has few rows.
 const OVERSIZED_BYTES: u64 = 80 << 20;
 
 fn db_file_len(dir: &Path) -> u64 {
@@ -18,15 +18,15 @@ fn mostly_free_file_is_compacted() {
     let mut rows = sample_rows(3_000, 1);
     let checkpoint = Checkpoint::open(&dir).unwrap();
     checkpoint.write(changes_from(&rows)).unwrap();
-    // As long as after many large rows that have gone.
+    // Extend the file as if many large rows had been removed.
     fs::File::options().write(true).open(dir.join("db")).unwrap().set_len(OVERSIZED_BYTES).unwrap();
-    // So much is not free.
+    // No compaction while live rows fill half of the file.
     checkpoint.write(Changes { stored_bytes: OVERSIZED_BYTES / 2, ..changes_from(&sample_rows(1, 2)) }).unwrap();
     assert_eq!(db_file_len(&dir), OVERSIZED_BYTES);
     checkpoint.write(changes_from(&sample_rows(2, 3))).unwrap();
     assert!(db_file_len(&dir) < OVERSIZED_BYTES / 10, "{}", db_file_len(&dir));
     assert_eq!(file_names_in(parent.path()), ["checkpoint"]);
-    // It goes on as before.
+    // The checkpoint is still usable after compaction.
     checkpoint.write(changes_from(&sample_rows(3, 4))).unwrap();
     rows.extend(sample_rows(3, 4));
     assert_eq!(rows_of(&checkpoint).unwrap(), rows);

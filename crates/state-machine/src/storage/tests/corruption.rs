@@ -1,4 +1,4 @@
-//! A sled folder with garbage in it gives errors, never a panic, and can be discarded.
+//! Tests that a corrupt sled directory causes errors rather than panics, and can be discarded.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
-/// A folder with some history: several checkpoints, a reopening.
+/// Writes several checkpoints, reopening the directory in between.
 fn populate_checkpoint(dir: &Path) {
     for generation in 0..4 {
         let checkpoint = Checkpoint::open(dir).unwrap();
@@ -27,7 +27,7 @@ fn files_under(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// What a node does with it; true when it found rows and no error.
+/// Uses the checkpoint as a node would, and returns the rows that it found.
 fn open_read_and_write(dir: &Path) -> Result<RowMap, CheckpointError> {
     let checkpoint = Checkpoint::open(dir)?;
     let rows = rows_of(&checkpoint)?;

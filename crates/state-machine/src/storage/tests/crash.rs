@@ -1,8 +1,8 @@
-//! kill -9 while checkpoints are written. Afterwards there is a whole checkpoint, none, or a folder that says that it
-//! is unusable. A checkpoint is always a state that was written, and never older than the last flush.
+//! Kills a process with SIGKILL while it writes checkpoints. Afterwards the checkpoint must be complete, absent, or
+//! reported as unusable. A checkpoint always holds a state that was written, and is never older than the last flush.
 //!
-//! It can be older than the last write that returned. sled keeps a batch in a buffer until the next one or a flush, and
-//! a thread of its own writes that buffer.
+//! It can be older than the last write that returned: sled buffers a batch until the next batch or flush, and writes
+//! the buffer on a background thread.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::path::PathBuf;
@@ -15,16 +15,16 @@ use super::tables::{TestLog, assert_same_state};
 use super::*;
 
 const DIR_ENV_VAR: &str = "LEASEHOLD_CRASH_DIR";
-/// After so many writes the writer ends by itself, without closing sled.
+/// Number of writes after which the writer exits without closing sled.
 const WRITES_ENV_VAR: &str = "LEASEHOLD_CRASH_WRITES";
-/// The writer is killed after so many lines of its output, then after random numbers of lines.
+/// Number of writes after which the writer is killed in the first rounds. Later rounds use random numbers.
 const FIRST_KILL_POINTS: [usize; 3] = [1, 2, 10];
 const ROUNDS: usize = 8;
 const ROWS: u32 = 400;
-/// Every so many writes, all of them are made durable.
+/// Number of writes between flushes.
 const FLUSH_EVERY: usize = 10;
 
-/// Not a test of its own, but the process that is killed.
+/// Entry point of the child process that is killed; not a test.
 #[test]
 #[ignore = "a process for other tests: cargo test -p leasehold-state-machine random_kill"]
 fn write_rows_until_killed() {
@@ -38,7 +38,7 @@ fn write_rows_until_killed() {
     });
 }
 
-/// Not a test of its own either.
+/// Entry point of a child process that writes real states; not a test.
 #[test]
 #[ignore = "a process for another test: cargo test -p leasehold-state-machine random_kill"]
 fn write_states_until_killed() {
@@ -75,7 +75,7 @@ fn random_kill_never_leaves_partial_checkpoint() {
                 continue;
             }
         };
-        // A replacement cut short says so; anything else is one generation, whole.
+        // An interrupted replacement is detected. Otherwise the rows are exactly one generation.
         if checkpoint.is_replacing() {
             assert!((written + 1).is_multiple_of(FLUSH_EVERY), "{context}: nothing was being replaced");
             assert!(checkpoint.load().unwrap().is_none());
@@ -103,7 +103,7 @@ fn random_kill_recovers_only_previously_written_state() {
             assert_generation_in_range(0, written, &context);
             continue;
         };
-        // The same entries again, up to the one that the checkpoint says it is of.
+        // Replay the same entries up to the checkpoint's last applied entry.
         let mut log = TestLog::bootstrapped();
         let mut generation = 0;
         while log.state.applied() < state.applied() {
@@ -117,7 +117,7 @@ fn random_kill_recovers_only_previously_written_state() {
     assert!(found > 0, "no round left a usable checkpoint");
 }
 
-/// The same without a race: the process ends as soon as its write has returned.
+/// Deterministic variant of the kill tests: the process exits as soon as its write returns.
 #[test]
 fn exit_after_write_loses_only_unflushed_writes() {
     let dir = tempfile::tempdir().unwrap();
@@ -132,14 +132,14 @@ fn exit_after_write_loses_only_unflushed_writes() {
         if generation == 0 {
             assert!(checkpoint.load().unwrap().is_none(), "no row, no state");
         }
-        // It goes on from whatever is there.
+        // The checkpoint is usable regardless of what survived.
         checkpoint.replace(sample_rows(ROWS, 99)).unwrap();
         assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(ROWS, 99));
     }
 }
 
-/// Lets a writer write and kills it, round by round. Gives the folder, the number of writes that had returned, and a
-/// text for messages.
+/// Starts and kills a writer in each round. Yields the directory, the number of completed writes, and context for
+/// assertion messages.
 fn kill_rounds(writer: &'static str) -> impl Iterator<Item = (PathBuf, usize, String)> {
     let dir = tempfile::tempdir().unwrap();
     let mut rng = StdRng::seed_from_u64(7);
@@ -175,7 +175,7 @@ impl WriterProcess {
         Self { child, lines }
     }
 
-    /// Counts returned writes: so many, or up to the end of the process.
+    /// Waits for `count` writes or for the process to exit, and returns the number of writes seen.
     fn wait_for_writes(&mut self, count: usize) -> usize {
         self.lines.by_ref().map(Result::unwrap).filter(|line| line == "written").take(count).count()
     }
@@ -183,13 +183,13 @@ impl WriterProcess {
 
 impl Drop for WriterProcess {
     fn drop(&mut self) {
-        // A failed assertion leaves no writer behind.
+        // Do not leave the process running after a failed assertion.
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-/// One checkpoint's worth of entries: grants, waiters, expiries.
+/// Applies one checkpoint's worth of entries, which cause grants, waits and expiries.
 fn apply_generation(log: &mut TestLog, generation: usize) {
     let generation = u32::try_from(generation).unwrap();
     for lock in 0..6 {
@@ -197,7 +197,7 @@ fn apply_generation(log: &mut TestLog, generation: usize) {
     }
 }
 
-/// The generation of these rows, which must all be of the same one. 0 if there are none.
+/// Returns the generation of the rows, or 0 if there are none. All rows must be from the same generation.
 fn generation_of(rows: &RowMap, context: &str) -> usize {
     let Some(row) = rows.values().next() else { return 0 };
     let generation = std::str::from_utf8(row).unwrap().rsplit(' ').next().unwrap().parse().unwrap();
@@ -208,7 +208,7 @@ fn generation_of(rows: &RowMap, context: &str) -> usize {
     generation as usize
 }
 
-/// Not before the last flush, and not after what was begun.
+/// Asserts that the generation is between the last flush and the last write that was started.
 fn assert_generation_in_range(generation: usize, written: usize, context: &str) {
     let flushed = written - written % FLUSH_EVERY;
     assert!((flushed..=written + 1).contains(&generation), "{context}: found is generation {generation}");

@@ -1,4 +1,4 @@
-//! Small files.
+//! Tests for atomic writes and record files.
 
 use super::super::files::{RECORD_BYTES_MAX, RecordError, read_record, write_atomically, write_record};
 use super::file_names_in;

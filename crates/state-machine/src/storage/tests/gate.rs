@@ -1,4 +1,4 @@
-//! Holds and writers.
+//! Tests for the interaction of pins and writers.
 
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
@@ -65,7 +65,7 @@ fn changed_row_limit_applies_only_while_pinned() {
     assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
 }
 
-/// Takes longer than 5 s: that is what it waits for.
+/// Slow because it waits for `HOLD_MS_MAX` to elapse.
 #[test]
 fn pin_limit_is_exceeded_when_writer_waits_too_long() {
     let gate = Gate::default();

@@ -1,4 +1,4 @@
-//! Behaviour of the storage, mostly on raw rows.
+//! Storage tests, most of which use raw rows.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +22,7 @@ type RowMap = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const CLUSTER: ClusterId = ClusterId(0x1234_5678_9abc_def0);
 
-/// `count` rows whose values tell `generation`.
+/// Returns `count` rows whose values contain `generation`.
 fn sample_rows(count: u32, generation: u32) -> RowMap {
     (0..count).map(|n| (n.to_be_bytes().to_vec(), format!("row {n} of generation {generation}").into_bytes())).collect()
 }
@@ -32,7 +32,7 @@ fn changes_from(table: &RowMap) -> Changes {
     Changes { rows, ..Changes::default() }
 }
 
-/// A checkpoint with these rows, in a temporary directory.
+/// Creates a checkpoint with these rows in a temporary directory.
 fn checkpoint_with(rows: &RowMap) -> (tempfile::TempDir, Checkpoint) {
     let dir = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(dir.path()).unwrap();

@@ -1,4 +1,4 @@
-//! Snapshot files: what is written comes back, what was altered is refused.
+//! Tests that snapshot files round-trip and that corruption is detected.
 
 use std::io::Read;
 

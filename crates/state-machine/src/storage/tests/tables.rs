@@ -1,4 +1,4 @@
-//! Whole tables through checkpoint, crash and snapshot: the same state everywhere.
+//! Tests that a full state is preserved across checkpoints, crashes and snapshots.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ use crate::{
     RequestId, StateMachine, Wait,
 };
 
-/// Applies entries, and knows the next one.
+/// Applies entries with consecutive indexes.
 pub(super) struct TestLog {
     pub(super) state: StateMachine,
     next_index: u64,
@@ -92,7 +92,7 @@ fn snapshot_of_checkpoint_restores_same_state() {
     assert_same_state(&mut snapshot.load().unwrap(), &mut log.state);
     assert_same_state(&mut checkpoint.load().unwrap().unwrap(), &mut log.state);
 
-    // Over to an empty node, which then makes the very same file of it.
+    // Transfer the snapshot to an empty node, which must produce an identical file.
     let mut receiver = SnapshotReceiver::create(&received, Some(CLUSTER)).unwrap();
     receiver.write_chunk(&std::fs::read(&snapshot.path).unwrap()).unwrap();
     let arrived = receiver.finish().unwrap();
@@ -175,7 +175,7 @@ proptest! {
         let (folder, snapshots) = (dir.path().join("checkpoint"), dir.path().join("snapshots"));
         let mut checkpoint = Checkpoint::open(&folder).unwrap();
         let mut log = TestLog::bootstrapped();
-        // Rows and next entry as of the last checkpoint.
+        // Rows and next log index as of the last checkpoint.
         let mut saved = None;
         for step in steps {
             match step {

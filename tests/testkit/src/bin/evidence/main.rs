@@ -1,6 +1,6 @@
-//! Runs what takes too long for every commit, all of it or a part by name, and goes on where it stopped.
+//! Runs the tests that are too slow for every commit, either all or selected by name. Resumes where it last stopped.
 //!
-//! `tests/run evidence`: a line for each slice, and a table at the end; exit code 1 when one failed.
+//! `tests/run evidence` prints one line per slice and a summary table. The exit code is 1 if any slice failed.
 
 #![expect(clippy::print_stdout, reason = "a program that prints what it found")]
 
@@ -15,22 +15,21 @@ use leasehold_testkit::evidence::{
 };
 use leasehold_testkit::seeded::workspace_root;
 
-/// Lines of a failed slice's output that are printed.
+/// Number of output lines to print for a failed slice.
 const LOG_TAIL_LINES: usize = 60;
 
-/// Runs the evidence that takes long: simulation, failpoints, real faults, planted bugs, large model checks, fuzzing,
-/// packages.
+/// Runs the long test tiers: simulation, failpoints, chaos, seeded bugs, large model checks, fuzzing and packages.
 #[derive(Debug, Parser)]
 struct EvidenceArgs {
-    /// Parts, or slices of them (default: all)
+    /// Tiers or individual slices to run (default: all)
     names: Vec<String>,
-    /// The one slice that CI runs for the commit at HEAD
+    /// Run only the slice that CI runs for the commit at HEAD
     #[arg(long, conflicts_with = "names")]
     of_commit: bool,
-    /// Also what has passed on these sources before
+    /// Also rerun slices that have already passed on these sources
     #[arg(long)]
     again: bool,
-    /// Only says what there is, and what came of it
+    /// List the slices and their results without running them
     #[arg(long)]
     list: bool,
 }
@@ -78,7 +77,7 @@ async fn main() -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// The slices that were asked for.
+/// Returns the slices selected on the command line.
 fn selected_slices<'a>(
     arguments: &EvidenceArgs,
     long_tiers: &'a [LongTier],

@@ -1,8 +1,8 @@
-//! Plants each bug of `tests/testkit/seeded-bugs` in a copy of the sources and says which test notices it, and how
-//! fast.
+//! Applies each bug in `tests/testkit/seeded-bugs` to a copy of the sources, and reports which test catches it and how
+//! quickly.
 //!
-//! `cargo run --release -p leasehold-testkit --bin seeded-bugs`: a table to stdout; exit code 1 when one is not
-//! caught, 70 when a patch does not apply or build, or when the tests fail without one.
+//! `cargo run --release -p leasehold-testkit --bin seeded-bugs` prints a table to stdout. The exit code is 1 if a bug
+//! is not caught, and 70 if a patch does not apply or build, or if the tests fail on the unpatched sources.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it found")]
 
@@ -19,34 +19,35 @@ use leasehold_testkit::seeded::{
 const EXIT_NOT_CAUGHT: u8 = 1;
 const EXIT_ERROR: u8 = 70;
 
-/// Plants bugs, one at a time, and says which test notices.
+/// Applies seeded bugs one at a time and reports which test catches each.
 #[derive(Debug, Parser)]
 struct SeededBugsArgs {
-    /// Only these, by name.
+    /// Test only the bugs with these names.
     #[arg(long, value_delimiter = ',', conflicts_with = "some")]
     only: Vec<String>,
-    /// So many of those that are caught within seconds, chosen by --by.
+    /// Test this many of the bugs that are caught within seconds, selected using --by.
     #[arg(long, requires = "by")]
     some: Option<usize>,
-    /// A commit.
+    /// The commit that seeds the selection for --some.
     #[arg(long)]
     by: Option<String>,
-    /// Only these tiers.
+    /// Run only these tiers.
     #[arg(long, value_delimiter = ',')]
     tiers: Vec<String>,
-    /// Does not run the tests on clean sources first: they passed just now.
+    /// Skip the initial run on unpatched sources, because the tests are known to pass.
     #[arg(long)]
     trust_baseline: bool,
-    /// Writes the table into a file too.
+    /// Also write the table to this file, as Markdown.
     #[arg(long)]
     markdown: Option<PathBuf>,
-    /// Where copy and builds lie: kept for the next time. Default: `seeded-bugs` in the target folder.
+    /// Directory for the source copy and its builds, reused across runs. Default: `seeded-bugs` in the target
+    /// directory.
     #[arg(long)]
     folder: Option<PathBuf>,
-    /// Only what the simulation finds: the seeds that the heads name, with their fault and without it.
+    /// Run only the simulation seeds named in the patch headers, with and without their fault.
     #[arg(long, conflicts_with_all = ["some", "tiers", "trust_baseline"])]
     simulation: bool,
-    /// Says which there are, and which rule each breaks.
+    /// List the seeded bugs and the rule that each one breaks.
     #[arg(long)]
     list: bool,
 }
@@ -77,7 +78,7 @@ async fn run(arguments: SeededBugsArgs) -> Result<bool> {
     match scratch.link_dependencies(&target) {
         Ok(0) => {}
         Ok(files) => eprintln!("took {files} files of built dependencies from {}", target.display()),
-        // Another file system, or a build that goes on there: they are built anew.
+        // Linking can fail across file systems or during a concurrent build. The dependencies are then rebuilt.
         Err(error) => eprintln!("dependencies are built anew: {error:#}"),
     }
     let runner = TierRunner::new(select_tiers(&arguments.tiers)?, &work_dir)?;
@@ -119,7 +120,7 @@ async fn run(arguments: SeededBugsArgs) -> Result<bool> {
     Ok(report.all_caught())
 }
 
-/// Repeats what the heads say of the simulation.
+/// Runs the simulation reproducers listed in the patch headers.
 async fn run_reproducers(
     arguments: &SeededBugsArgs,
     runner: &TierRunner,
@@ -146,7 +147,8 @@ async fn run_reproducers(
     Ok(report.all_reproduced())
 }
 
-/// The patches to try, those that change the same files next to each other: fewer crates are built then.
+/// Returns the patches to test, ordered so that patches to the same files are adjacent and fewer crates need
+/// rebuilding.
 fn select_patches(arguments: &SeededBugsArgs) -> Result<Vec<Patch>> {
     let all = load_patches()?;
     if let (Some(count), Some(commit)) = (arguments.some, &arguments.by) {
@@ -165,12 +167,12 @@ fn select_patches(arguments: &SeededBugsArgs) -> Result<Vec<Patch>> {
     Ok(selected.into_iter().map(|(_, patch)| patch).collect())
 }
 
-/// All that there are, or those that were asked for.
+/// Returns the named tiers, or all tiers if `names` is empty.
 fn select_tiers(names: &[String]) -> Result<Vec<&'static Tier>> {
     if names.is_empty() { Ok(TIERS.iter().collect()) } else { names.iter().map(|name| Tier::from_name(name)).collect() }
 }
 
-/// The target folder that this program lies in: …/target/release/seeded-bugs.
+/// Returns the Cargo target directory that contains this executable (…/target/release/seeded-bugs).
 fn cargo_target_dir() -> Result<PathBuf> {
     let executable = std::env::current_exe()?;
     let target = executable.ancestors().nth(2).context("this program lies in no target folder")?;

@@ -1,4 +1,4 @@
-//! Faults of the clocks.
+//! Clock faults.
 
 use anyhow::Result;
 use rand::Rng;
@@ -7,9 +7,8 @@ use rand::rngs::StdRng;
 use super::super::fault::ChaosFault;
 use super::super::testbed::Testbed;
 
-/// What the wall clock jumps by.
 const WALL_CLOCK_JUMP_S: i64 = 3_600;
-/// The bound on drift that the product promises to bear by default, in parts per million.
+/// The clock drift that Leasehold tolerates by default, in parts per million.
 const DRIFT_MAX_PPM: i64 = 1_000;
 
 pub(super) fn inject(
@@ -28,7 +27,7 @@ pub(super) fn inject(
     }
 }
 
-/// Forth and back, at every fifth tick.
+/// Moves the wall clock alternately forward and back, on every fifth tick.
 pub(super) fn strobe(testbed: &mut Testbed, id: u64, ticks: u64) -> Result<()> {
     if !ticks.is_multiple_of(5) {
         return Ok(());

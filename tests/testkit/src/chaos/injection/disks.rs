@@ -12,7 +12,7 @@ fn node_disk(testbed: &mut Testbed, id: u64) -> Result<&mut Disk> {
     testbed.disks.get_mut(index).with_context(|| format!("node {id} has no disk of its own"))
 }
 
-/// From here on nothing reaches the disks; the processes die of it, or by us.
+/// Cuts power to the victims' disks, then kills their processes.
 pub(super) fn cut_power(testbed: &mut Testbed, victim: Victim) -> Result<FaultState> {
     for id in victim_node_ids(testbed, victim) {
         node_disk(testbed, id)?.cut_power()?;
@@ -21,7 +21,7 @@ pub(super) fn cut_power(testbed: &mut Testbed, victim: Victim) -> Result<FaultSt
     Ok(FaultState::Stateless)
 }
 
-/// The disks are there again, with what had been flushed.
+/// Remounts the victims' disks, which retain only the data that was synced.
 pub(super) fn restore_power(testbed: &mut Testbed, victim: Victim) -> Result<()> {
     for id in victim_node_ids(testbed, victim) {
         node_disk(testbed, id)?.restore_power()?;
@@ -37,7 +37,7 @@ fn victim_node_ids(testbed: &Testbed, victim: Victim) -> Vec<u64> {
     }
 }
 
-/// Whether a failpoint is where an fsync is about to happen.
+/// Returns whether the failpoint is located just before an fsync.
 fn is_fsync_failpoint(name: &str) -> bool {
     name.ends_with("sync::before") || name.ends_with("flush::before")
 }
@@ -47,13 +47,14 @@ fn node_failpoints(testbed: &mut Testbed, id: u64) -> FailpointClient {
     FailpointClient::new(format!("{}:{}", spec.address, spec.http_port))
 }
 
-/// From now on no fsync of theirs ends.
+/// Blocks every subsequent fsync on the victim nodes.
 pub(super) async fn pause_disks(testbed: &mut Testbed, victim: Victim, notes: &mut Vec<String>) {
     for id in victim_node_ids(testbed, victim) {
         let points = node_failpoints(testbed, id);
         let all = points.list().await.unwrap_or_default();
         let mut paused = 0;
-        // The log is flushed by another thread than the one that asks for it, and only that one waits for a disk.
+        // Skip the failpoint in the thread that requests a log flush: only the thread that performs the flush blocks on
+        // the disk.
         let should_pause = |name: &str| is_fsync_failpoint(name) && name != "log::flush::before";
         for point in all.iter().filter(|point| should_pause(&point.name)) {
             paused += u32::from(points.set(&point.name, "pause").await.is_ok());
@@ -64,7 +65,7 @@ pub(super) async fn pause_disks(testbed: &mut Testbed, victim: Victim, notes: &m
 
 pub(super) async fn resume_disks(testbed: &mut Testbed, victim: Victim) {
     for id in victim_node_ids(testbed, victim) {
-        // A node that has died has no failpoints left.
+        // Errors are ignored because a dead node has no failpoints to clear.
         let _ = node_failpoints(testbed, id).clear().await;
     }
 }

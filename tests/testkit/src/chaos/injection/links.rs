@@ -1,4 +1,4 @@
-//! Faults of the ways between hosts.
+//! Network faults.
 
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ use super::super::fault::ChaosFault;
 use super::super::net::{DnsServerMode, Host, PacketFault};
 use super::super::testbed::Testbed;
 
-/// Packets of a thousand that are lost.
+/// Range of the packet loss rate.
 const LOSS_PER_MILLE: (u32, u32) = (20, 400);
-/// Packets of a thousand that are answered with a reset: a connection has thousands.
+/// Range of the rate of packets that trigger a TCP reset. It is low because a connection carries thousands of packets.
 const RESETS_PER_MILLE: (u32, u32) = (5, 30);
-/// Packets of a thousand that are overtaken, and the kilobits a second of their way.
+/// Range of the rate of packets that are diverted to a slow queue, where later packets overtake them.
 const REORDER_PER_MILLE: (u32, u32) = (30, 300);
 const REORDER_QUEUE_KBIT: (u32, u32) = (64, 256);
-/// How long a look-up takes.
+/// Range of the DNS response delay.
 const DNS_DELAY_MS: (u64, u64) = (150, 5_000);
-/// Kilobits a second of a slow link.
+/// Range of a slow link's bandwidth, in kbit/s.
 const SLOW_LINK_KBIT: (u32, u32) = (64, 512);
 
 pub(super) fn inject(

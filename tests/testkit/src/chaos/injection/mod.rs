@@ -1,4 +1,4 @@
-//! Injects faults, watches over them, and heals them.
+//! Injects, monitors and heals faults.
 
 mod clocks;
 mod disks;
@@ -24,19 +24,18 @@ use crate::clock::Moment;
 use restarts::RollingRestart;
 use wipe::WipedNode;
 
-/// Whom a fault is brought on.
+/// The process or processes that a fault is injected into.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Victim {
     /// A node, by id.
     Node(u64),
     /// A client process, by number.
     Client(u32),
-    /// All nodes.
     AllNodes,
 }
 
 impl Victim {
-    /// Its host, if it is one.
+    /// Returns the victim's host, or `None` for `AllNodes`.
     #[must_use]
     pub fn host(self) -> Option<Host> {
         match self {
@@ -56,46 +55,43 @@ impl fmt::Display for Victim {
     }
 }
 
-/// What a fault that is on its way keeps in mind.
+/// Fault-specific state of an ongoing fault.
 #[derive(Debug)]
 enum FaultState {
     Stateless,
-    /// Killed again at this moment, so many times more.
+    /// The node is recovering and will be killed again.
     Recovering {
         next_kill_at: Moment,
         kills_left: u32,
     },
     Wiped(WipedNode),
     RollingRestart(RollingRestart),
-    /// So many ticks so far.
+    /// Number of ticks so far.
     Periodic(u64),
-    /// Held open, nothing more.
+    /// Idle connections that are kept open.
     Flood {
         _connections: Vec<TcpStream>,
     },
-    /// How many files it could open before.
+    /// The original limit on open files.
     FileLimit(String),
 }
 
-/// A fault that was brought and is not healed yet.
+/// A fault that has been injected but not yet healed.
 #[derive(Debug)]
 pub struct OngoingFault {
-    /// What was planned.
     pub step: FaultStep,
-    /// Whom it hit.
     pub victim: Victim,
-    /// When its injection began, and when it was done.
+    /// Start and end time of the injection.
     pub injection_window: (Moment, Moment),
-    /// What became of it, in words.
+    /// Details for the report.
     pub notes: Vec<String>,
-    /// What must not have happened.
+    /// Violations observed during this fault.
     pub violations: Vec<String>,
     state: FaultState,
     deadline: AdaptiveDeadline,
 }
 
 impl OngoingFault {
-    /// Injects it now.
     pub async fn inject(testbed: &mut Testbed, step: &FaultStep, victim: Victim) -> Result<Self> {
         let from = Moment::now();
         let mut active = Self {
@@ -152,7 +148,7 @@ impl OngoingFault {
         Ok(())
     }
 
-    /// Looks after it: called again and again while it lasts.
+    /// Advances the fault. Called repeatedly until the fault is healed.
     pub async fn tick(&mut self, testbed: &mut Testbed) -> Result<()> {
         match &mut self.state {
             FaultState::Stateless | FaultState::Flood { .. } | FaultState::FileLimit(_) => Ok(()),
@@ -182,7 +178,8 @@ impl OngoingFault {
         }
     }
 
-    /// Whether its time has come to be healed. What nodes must do first, they have at most so long to do.
+    /// Returns whether the planned duration has elapsed. A wipe or rolling restart must also have completed or timed
+    /// out.
     #[must_use]
     pub fn is_ready_to_heal(&self) -> bool {
         let elapsed_ms = self.injection_window.0.elapsed().as_millis();
@@ -196,7 +193,7 @@ impl OngoingFault {
         }
     }
 
-    /// Takes it back.
+    /// Reverts the fault.
     pub async fn heal(&mut self, testbed: &mut Testbed) -> Result<()> {
         let state = std::mem::replace(&mut self.state, FaultState::Stateless);
         match (state, self.victim) {
@@ -219,7 +216,7 @@ impl OngoingFault {
         }
         match (self.step.fault.scope(), self.victim) {
             (FaultScope::Network, _) => testbed.network.heal(),
-            // Another fault may have the process, and may have cut its power.
+            // Do not restart the process: another fault may control it and may have cut its power.
             (FaultScope::Ports, _) => Ok(()),
             (FaultScope::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
             (_, Victim::Node(id)) => process::revive_node(testbed, id, &mut self.notes),
@@ -234,20 +231,20 @@ impl OngoingFault {
     }
 }
 
-/// How much longer than planned a fault lasts whose victim has something to do first.
+/// How long a fault may exceed its planned duration while its victim rejoins or restarts.
 const RECOVERY_TIMEOUT_MS: u64 = 15_000;
 
-/// Whom a step hits now; None when there is nobody for it at the moment.
+/// Chooses a victim for `step`. Returns `None` if none is currently available.
 pub fn choose_victim(testbed: &Testbed, step: &FaultStep, active_faults: &[OngoingFault]) -> Option<Victim> {
     let scope = step.fault.scope();
     let has_conflict = active_faults.iter().any(|active| {
         let other = active.step.fault.scope();
-        // Ways and clocks are healed all at once, so one fault at a time has them.
+        // Healing resets the whole network or clock state, so only one fault of each of these scopes may be active.
         other == FaultScope::Cluster
             || scope == FaultScope::Cluster
             || (scope == other && matches!(scope, FaultScope::Network | FaultScope::Clocks))
     });
-    // With two nodes of three emptied, what was acknowledged is gone.
+    // Wiping two of three nodes would lose acknowledged entries.
     if has_conflict || (step.fault == ChaosFault::Wiped && !testbed.rejoining_nodes.is_empty()) {
         return None;
     }

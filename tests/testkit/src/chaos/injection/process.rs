@@ -1,4 +1,4 @@
-//! Faults of the processes themselves.
+//! Process faults.
 
 use std::fs;
 use std::time::Duration;
@@ -17,14 +17,13 @@ use super::super::testbed::Testbed;
 use super::{FaultState, Victim};
 use crate::clock::Moment;
 
-/// Of so many ticks a starved process runs in one.
+/// A starved process runs for one tick in each period of this many ticks.
 const STARVATION_PERIOD_TICKS: u64 = 10;
-/// Connections of a flood.
 const FLOOD_CONNECTIONS: usize = 400;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
-/// Files that a node may open more than it has open.
+/// Number of files that a node may open in addition to those already open.
 const SPARE_FILE_DESCRIPTORS: usize = 1;
-/// A node that recovers is killed again after so long, so often.
+/// Range of the delay before a recovering node is killed again.
 const RECOVERY_KILL_DELAY_MS: (u64, u64) = (5, 400);
 const RECOVERY_KILL_COUNT: (u32, u32) = (1, 2);
 
@@ -81,7 +80,7 @@ pub(super) fn inject_client(testbed: &mut Testbed, fault: ChaosFault, number: u3
     Ok(FaultState::Stateless)
 }
 
-/// Runs in one tick, stands still in the others.
+/// Lets the victim run for one tick per period and pauses it for the rest.
 pub(super) fn starve_cpu(testbed: &mut Testbed, victim: Victim, ticks: u64) -> Result<()> {
     let signal = match ticks % STARVATION_PERIOD_TICKS {
         0 => Signal::CONT,
@@ -95,7 +94,7 @@ pub(super) fn starve_cpu(testbed: &mut Testbed, victim: Victim, ticks: u64) -> R
     }
 }
 
-/// Runs again, whatever was done to its process.
+/// Resumes the node if it is paused, or restarts it if it has exited.
 pub(super) fn revive_node(testbed: &mut Testbed, id: u64, notes: &mut Vec<String>) -> Result<()> {
     testbed.node(id).signal(Signal::CONT)?;
     if let Some(status) = testbed.node(id).try_wait()? {
@@ -138,7 +137,7 @@ async fn open_idle_connections(address: &str) -> Vec<TcpStream> {
     for _ in 0..FLOOD_CONNECTIONS {
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => streams.push(stream),
-            // It takes no more.
+            // The node is not accepting any more connections.
             _ => break,
         }
     }

@@ -1,4 +1,4 @@
-//! Nodes that are restarted one after another, as an operator does it.
+//! Rolling restart of all nodes, as an operator would perform it.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use tokio::time::timeout;
 use super::super::node::describe_exit;
 use super::super::testbed::Testbed;
 
-/// A node that answers does so within this.
+/// A responsive node replies within this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
-/// How long raising the level may take once all nodes run.
+/// How long raising the format level may take once all nodes are running.
 const RAISE_LEVEL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How far it has come.
+/// Progress of a rolling restart.
 #[derive(Debug, Default)]
 pub(super) struct RollingRestart {
-    /// Nodes that have been restarted and answer.
+    /// Number of nodes that have been restarted and are responding.
     restarted: u64,
     stage: RestartStage,
     unclean_exits: Vec<String>,
@@ -61,7 +61,7 @@ impl RollingRestart {
             }
             RestartStage::Starting => {
                 let (target, spec) = (testbed.target.clone(), testbed.node(id).spec.clone());
-                // It takes part when it knows a leader.
+                // The node has rejoined once it reports a leader.
                 let status = timeout(RESPONSE_TIMEOUT, target.status(&spec)).await.ok().flatten();
                 if status.is_some_and(|status| status.leader.is_some()) {
                     self.restarted = id;

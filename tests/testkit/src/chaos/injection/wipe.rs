@@ -1,4 +1,4 @@
-//! A node that loses its data, and has to join again by itself.
+//! Wipes a node's data directory. The node must then rejoin on its own.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use tokio::time::timeout;
 use super::super::node::{clear_dir, describe_exit, sync_file_system};
 use super::super::testbed::Testbed;
 
-/// A node that answers does so within this.
+/// A responsive node replies within this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// A node that was started with an empty folder.
+/// A node that was restarted with an empty data directory.
 #[derive(Debug)]
 pub(super) struct WipedNode {
     node: u64,
@@ -43,7 +43,7 @@ impl WipedNode {
         self.has_joined
     }
 
-    /// It keeps its new folder. The old one must not come back.
+    /// Checks that the node has rejoined. It keeps its new data directory; the old one must not be restored.
     pub(super) async fn heal(
         mut self,
         testbed: &mut Testbed,

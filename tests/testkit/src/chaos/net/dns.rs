@@ -1,7 +1,7 @@
-//! Name servers: each host has one of its own, which knows all nodes.
+//! Mock DNS servers, one per host, that resolve the node hostnames.
 //!
-//! A host asks the servers that the machine's `/etc/resolv.conf` names. In its namespace, what goes to port 53 comes
-//! here.
+//! A host queries the servers listed in the machine's `/etc/resolv.conf`. Inside its namespace, traffic to port 53 is
+//! redirected to its mock server.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,49 +19,45 @@ use super::super::shell::{run, run_with_input};
 use super::{HUB_ADDRESS, Host};
 
 const DNS_PORT: u16 = 5_353;
-/// How often a server looks whether its run is over.
+/// How often a server checks whether it should stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const HEADER_BYTES: usize = 12;
-/// Codes of answers.
 const RCODE_NXDOMAIN: u8 = 3;
 const RCODE_SERVFAIL: u8 = 2;
 
-/// How a name server is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DnsServerMode {
-    /// It answers after this time.
+    /// Responds after this delay.
     RespondAfter(Duration),
-    /// It answers that it cannot tell.
+    /// Responds with SERVFAIL.
     ServFail,
-    /// It does not answer.
     NoResponse,
 }
 
-/// The name servers of a run. They end with this.
+/// The DNS servers of a run. They stop when this value is dropped.
 #[derive(Debug, Default)]
 pub(super) struct MockDnsServers {
     behaviors: BTreeMap<Host, Arc<Mutex<DnsServerMode>>>,
     stop: Arc<AtomicBool>,
 }
 
-/// The name by which others know a node.
 #[must_use]
 pub fn node_hostname(node: u64) -> String {
     format!("leasehold-{node}")
 }
 
 impl MockDnsServers {
-    /// Starts the server of a host in its namespace.
+    /// Starts the DNS server for `host` in its namespace.
     pub(super) fn serve(&mut self, host: Host, namespace: &str) -> Result<()> {
         run(&["ip", "-n", namespace, "route", "add", "default", "via", HUB_ADDRESS])?;
         let rule = format!("udp dport 53 redirect to :{DNS_PORT}");
         let table = format!("table ip names {{\nchain way {{\ntype nat hook output priority -100;\n{rule}\n}}\n}}\n");
         run_with_input(&["nsenter", &format!("--net=/run/netns/{namespace}"), "nft", "-f", "-"], &table)?;
         let path = format!("/run/netns/{namespace}");
-        // Only this thread moves.
+        // Use a separate thread so that only that thread enters the namespace.
         let bound = thread::spawn(move || {
             move_into_link_name_space(File::open(path)?.as_fd(), Some(LinkNameSpaceType::Network))?;
-            // Answers have to come from where the packet filter sends the questions.
+            // Replies must come from the address to which the packet filter redirects the queries.
             UdpSocket::bind((Ipv4Addr::LOCALHOST, DNS_PORT))
         });
         let socket = bound.join().ok().context("a name server")??;
@@ -90,7 +86,7 @@ impl Drop for MockDnsServers {
     }
 }
 
-/// Whether the programs of this machine ask a server whose packets can be led elsewhere.
+/// Returns whether the machine's first DNS server has an IPv4 address, which the redirect rule requires.
 #[must_use]
 pub fn can_redirect_dns() -> bool {
     let text = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
@@ -119,12 +115,13 @@ fn serve_queries(socket: &Arc<UdpSocket>, behavior: &Mutex<DnsServerMode>, stop:
 
 fn send_reply(socket: &UdpSocket, client: SocketAddr, reply: Option<Vec<u8>>) {
     if let Some(reply) = reply {
-        // A client that has gone needs no answer.
+        // The client may already be gone.
         let _ = socket.send_to(&reply, client);
     }
 }
 
-/// The answer to a question. It has an address if the question is for that of a node, without a domain.
+/// Builds the reply to a DNS query. It contains an address only if the query is for the A record of an unqualified node
+/// hostname.
 fn build_reply(query: &[u8], code: Option<u8>) -> Option<Vec<u8>> {
     let question_section = query.get(HEADER_BYTES..)?;
     let (length, rest) = question_section.split_first()?;
@@ -140,7 +137,7 @@ fn build_reply(query: &[u8], code: Option<u8>) -> Option<Vec<u8>> {
     let flags = [0x81, 0x80 | code, 0, 1, 0, address.is_some().into(), 0, 0, 0, 0];
     let mut reply = [&query[..2], &flags, question_section].concat();
     if let Some(address) = address {
-        // The name of the question, an address, for 5 s, of 4 bytes.
+        // Answer record: pointer to the queried name, type A, class IN, TTL of 5 s, data length of 4 bytes.
         reply.extend([0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 5, 0, 4]);
         reply.extend(address.octets());
     }

@@ -1,4 +1,4 @@
-//! The namespace that a driver moves into before it does anything else.
+//! The hub: the network namespace that the driver enters at startup.
 
 use std::convert::Infallible;
 use std::fs;
@@ -11,12 +11,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::super::shell::run;
 use crate::cpu::proc_stat_fields;
 
-/// Says that the process is in its hub.
+/// Set when the process is running inside its hub.
 const HUB_ENV_VAR: &str = "LEASEHOLD_CHAOS_HUB";
-/// All namespaces of all runs begin so; then comes whose they are.
+/// Prefix of all namespace names. It is followed by the owner's pid and start time.
 const NAMESPACE_PREFIX: &str = "lhchaos";
 
-/// Name of the namespaces of this process, up to the host.
+/// Returns the prefix of this process's namespace names, to which the host name is appended.
 pub(super) fn namespace_prefix() -> String {
     let pid = std::process::id();
     format!("{NAMESPACE_PREFIX}{pid}.{}", process_start_time(pid).unwrap_or_default())
@@ -26,7 +26,8 @@ fn hub_namespace() -> String {
     format!("{}-hub", namespace_prefix())
 }
 
-/// Becomes the same program in the hub, with these words in its environment. Returns when it is there already.
+/// Re-executes this program inside the hub, with `environment` added. Returns `Ok` only if the process is already in
+/// the hub.
 pub fn enter_hub(environment: &[(&str, String)]) -> Result<()> {
     if std::env::var(HUB_ENV_VAR).is_ok_and(|inside| inside == hub_namespace()) {
         return Ok(());
@@ -47,13 +48,13 @@ fn reexec_in_hub(environment: &[(&str, String)]) -> Result<Infallible> {
     Err(error).context("nsenter does not start")
 }
 
-/// Removes the hub's name; the namespace goes with the process.
+/// Removes the hub's name. The namespace itself is destroyed when the process exits.
 pub(super) fn remove_hub() {
-    // What cannot be removed now is removed by the next run.
+    // If this fails, the next run cleans up.
     let _ = run(&["ip", "netns", "del", &hub_namespace()]);
 }
 
-/// Removes what runs have left behind that were killed: their processes, namespaces and mounts.
+/// Removes the processes, namespaces and mounts left behind by killed runs.
 pub fn remove_leftovers() -> Result<()> {
     let names = run(&["ip", "netns", "list"])?;
     for name in names.lines().filter_map(|line| line.split_whitespace().next()) {
@@ -61,10 +62,10 @@ pub fn remove_leftovers() -> Result<()> {
             continue;
         }
         super::super::print_progress(&format!("removing {name}, left behind by a process that is gone"));
-        // Another run may be faster, here and below.
+        // Errors are ignored here and below because another run may be cleaning up concurrently.
         for pid in run(&["ip", "netns", "pids", name]).unwrap_or_default().lines() {
             if let Some(pid) = pid.trim().parse().ok().and_then(Pid::from_raw) {
-                // It may have ended by now.
+                // The process may already have exited.
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
@@ -79,7 +80,8 @@ pub fn remove_leftovers() -> Result<()> {
     Ok(())
 }
 
-/// A process, told from a later one that has its id. What it runs may change, and cannot be read while it does.
+/// Identifies a process by pid and start time, to guard against pid reuse. The executable is not usable for this: it
+/// can change, and is unreadable during an exec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NamespaceOwner {
     pid: u32,
@@ -92,14 +94,15 @@ impl NamespaceOwner {
     }
 }
 
-/// When a process began, in ticks since the machine did. None: there is none, or it has ended and waits for its parent.
+/// Returns the start time of a process, in clock ticks since boot. Returns `None` if the process does not exist or is a
+/// zombie.
 fn process_start_time(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let fields = proc_stat_fields(&stat)?;
     if matches!(*fields.first()?, "Z" | "X") { None } else { fields.get(19)?.parse().ok() }
 }
 
-/// The process that a name belongs to.
+/// Extracts the owning process from a namespace name.
 fn parse_owner(name: &str) -> Option<NamespaceOwner> {
     let (pid, started) = name.strip_prefix(NAMESPACE_PREFIX)?.split('-').next()?.split_once('.')?;
     Some(NamespaceOwner { pid: pid.parse().ok()?, start_time: started.parse().ok()? })
@@ -123,7 +126,7 @@ mod tests {
 
     #[test]
     fn process_counts_as_alive_during_exec() {
-        // It replaces itself by another program again and again, as a run does on its way into the hub.
+        // The child calls exec repeatedly, as a run does when it enters the hub.
         let script = "n=$1; test $n = 0 || exec sh -c \"$0\" \"$0\" $((n - 1))";
         let mut child = Command::new("sh").args(["-c", script, script, "300"]).spawn().unwrap();
         let process = NamespaceOwner { pid: child.id(), start_time: process_start_time(child.id()).unwrap() };

@@ -1,7 +1,7 @@
-//! The network of a run: a namespace for every node and every client process, joined by one bridge; or loopback.
+//! The network of a run: either one namespace per node and client process, connected by a bridge, or plain loopback.
 //!
-//! The driver itself moves into a namespace of its own, the hub, where the bridge is: nothing is made in the namespace
-//! of the machine, and several runs side by side use the same addresses.
+//! The driver moves into its own namespace, the hub, which contains the bridge. Nothing is created in the machine's
+//! root namespace, so concurrent runs can use the same addresses.
 
 mod dns;
 mod hub;
@@ -19,17 +19,17 @@ use super::shell::{run, run_with_input};
 use dns::MockDnsServers;
 use rules::{PacketRules, REORDER_CLASS_ID};
 
-/// Somebody with an address.
+/// A network participant with its own address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {
     /// A node, by id.
     Node(u64),
-    /// A client process, by number from 1.
+    /// A client process, numbered from 1.
     Client(u32),
 }
 
 impl Host {
-    /// Its address in a network of namespaces.
+    /// Returns the host's IP address when namespaces are in use.
     #[must_use]
     pub fn address(self) -> String {
         match self {
@@ -55,28 +55,27 @@ impl fmt::Display for Host {
     }
 }
 
-/// What is wrong with the way from one host to another.
+/// A fault that affects the packets from one host to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PacketFault {
-    /// Nothing arrives.
+    /// Drops all packets.
     Drop,
-    /// So many packets of a thousand do not.
+    /// Drops this many packets per thousand.
     Loss(u32),
-    /// So many packets of a thousand are answered with a reset.
+    /// Responds to this many packets per thousand with a TCP reset.
     Reset(u32),
-    /// Every packet arrives twice.
+    /// Delivers every packet twice.
     Duplicate,
 }
 
-/// Address of the hub, where the driver is.
+/// Address of the hub, where the driver runs.
 const HUB_ADDRESS: &str = "10.99.0.254";
-/// Packets that wait to be late.
 const REORDER_QUEUE_PACKETS_MAX: &str = "30";
 
 /// The network of a run.
 #[derive(Debug)]
 pub struct ChaosNetwork {
-    /// Name of the namespaces up to the host; None: everybody is on loopback.
+    /// Prefix of the namespace names, or `None` if all hosts use loopback.
     namespace_prefix: Option<String>,
     hosts: BTreeSet<Host>,
     rules: PacketRules,
@@ -85,7 +84,7 @@ pub struct ChaosNetwork {
 }
 
 impl ChaosNetwork {
-    /// Everybody on loopback: nothing can be done to it.
+    /// Creates a network in which all hosts use loopback. It does not support faults.
     #[must_use]
     pub fn loopback() -> Self {
         Self {
@@ -97,7 +96,7 @@ impl ChaosNetwork {
         }
     }
 
-    /// Makes the namespaces. The process must be in the hub, see [`enter`].
+    /// Creates one namespace per host. The process must be in the hub; see [`enter_hub`].
     pub fn with_namespaces(hosts: &[Host]) -> Result<Self> {
         let mut network = Self::loopback();
         network.namespace_prefix = Some(hub::namespace_prefix());
@@ -114,7 +113,7 @@ impl ChaosNetwork {
     fn add_host(&mut self, host: Host) -> Result<()> {
         let Some(name) = self.namespace(host) else { return Ok(()) };
         let veth = format!("v-{}", host.short_name());
-        // Known before it is made, so that it is removed whatever fails.
+        // Register the host first so that its namespace is removed even if a later step fails.
         self.hosts.insert(host);
         run(&["ip", "netns", "add", &name])?;
         run(&["ip", "link", "add", &veth, "type", "veth", "peer", "name", "eth0", "netns", &name])?;
@@ -125,7 +124,7 @@ impl ChaosNetwork {
         Ok(())
     }
 
-    /// Gives each host a name server that knows the nodes.
+    /// Starts a DNS server for each host that resolves the node hostnames.
     pub fn start_dns_servers(&mut self) -> Result<()> {
         for host in self.hosts.clone() {
             if let Some(namespace) = self.namespace(host) {
@@ -135,18 +134,17 @@ impl ChaosNetwork {
         Ok(())
     }
 
-    /// From now on the name server of a host is like this.
     pub fn set_dns_behavior(&mut self, host: Host, behavior: DnsServerMode) {
         self.dns.set(host, behavior);
     }
 
-    /// The namespace of a host.
+    /// Returns the name of the host's namespace, or `None` on loopback.
     #[must_use]
     pub fn namespace(&self, host: Host) -> Option<String> {
         Some(format!("{}-{}", self.namespace_prefix.as_ref()?, host.short_name()))
     }
 
-    /// The words before a command that is to run on a host.
+    /// Returns the arguments to prepend to a command so that it runs on `host`.
     #[must_use]
     pub fn command_prefix(&self, host: Host) -> Vec<String> {
         match self.namespace(host) {
@@ -155,13 +153,12 @@ impl ChaosNetwork {
         }
     }
 
-    /// All hosts but one.
     #[must_use]
     pub fn other_hosts(&self, host: Host) -> Vec<Host> {
         self.hosts.iter().copied().filter(|other| *other != host).collect()
     }
 
-    /// From now on these ways are in trouble, in this direction.
+    /// Applies `fault` to each directed `(from, to)` link.
     pub fn add_packet_fault(&mut self, links: &[(Host, Host)], fault: PacketFault) -> Result<()> {
         for (from, to) in links {
             self.rules.add_fault(*from, *to, fault);
@@ -169,7 +166,7 @@ impl ChaosNetwork {
         self.apply_rules(links.iter().flat_map(|(from, to)| [*from, *to]).collect())
     }
 
-    /// Limits what a host sends.
+    /// Limits the host's outbound bandwidth to `kbit` kbit/s.
     pub fn limit_bandwidth(&mut self, host: Host, kbit: u32) -> Result<()> {
         let Some(name) = self.namespace(host) else { return Ok(()) };
         self.shaped_host = Some(host);
@@ -178,8 +175,8 @@ impl ChaosNetwork {
         run(&[&args[..], &["burst", "16kb", "latency", "400ms"]].concat()).map(drop)
     }
 
-    /// A share (of a thousand) of the packets that a host sends goes through a queue of its own, which sends so little
-    /// that later packets overtake them. What does not fit into it is lost.
+    /// Diverts `per_mille` of every thousand outbound packets to a slow queue, so that later packets overtake them.
+    /// Packets that overflow the queue are dropped.
     pub fn reorder_packets(&mut self, host: Host, per_mille: u32, kbit: u32) -> Result<()> {
         let Some(name) = self.namespace(host) else { return Ok(()) };
         self.shaped_host = Some(host);
@@ -190,7 +187,7 @@ impl ChaosNetwork {
         };
         add(&["qdisc", "root", "handle", "1:", "htb", "default", "1"])?;
         add(&["class", "parent", "1:", "classid", "1:1", "htb", "rate", "10gbit", "quantum", "60000"])?;
-        // Without a burst each packet waits for what the one before it has cost.
+        // With no burst allowance, each packet waits for the transmission time of the previous one.
         let slow_class = ["class", "parent", "1:", "classid", REORDER_CLASS_ID, "htb", "rate", &rate];
         add(&[&slow_class[..], &["burst", "1", "cburst", "1", "quantum", "1600"]].concat())?;
         add(&["qdisc", "parent", REORDER_CLASS_ID, "pfifo", "limit", REORDER_QUEUE_PACKETS_MAX])?;
@@ -198,7 +195,7 @@ impl ChaosNetwork {
         self.apply_rules(BTreeSet::from([host]))
     }
 
-    /// Everything passes again.
+    /// Removes all network and DNS faults.
     pub fn heal(&mut self) -> Result<()> {
         self.dns.heal();
         if let Some(name) = self.shaped_host.take().and_then(|host| self.namespace(host)) {
@@ -224,7 +221,7 @@ impl ChaosNetwork {
         let names: BTreeMap<Host, String> =
             self.hosts.iter().filter_map(|host| Some((*host, self.namespace(*host)?))).collect();
         for name in names.values() {
-            // What cannot be removed now is removed by the next run.
+            // If this fails, the next run cleans up.
             let _ = run(&["ip", "netns", "del", name]);
         }
         if self.namespace_prefix.is_some() {

@@ -1,18 +1,18 @@
-//! Packet filter rules, as text for `nft`.
+//! Generates packet filter rules in `nft` syntax.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use super::{Host, PacketFault};
 
-/// The queue of an interface that is slower than its other one.
+/// The `tc` class of the slow queue used for reordering.
 pub(super) const REORDER_CLASS_ID: &str = "1:2";
 
-/// What is wrong between all hosts.
+/// The active packet faults between all hosts.
 #[derive(Debug, Default)]
 pub(super) struct PacketRules {
     faults: BTreeMap<(Host, Host), BTreeSet<PacketFault>>,
-    /// So many packets of a thousand that a host sends go through its second queue.
+    /// For each host, how many outbound packets per thousand go through its slow queue.
     reorder: BTreeMap<Host, u32>,
 }
 
@@ -29,14 +29,14 @@ impl PacketRules {
         self.faults.is_empty() && self.reorder.is_empty()
     }
 
-    /// The whole table of one host, in place of the one before.
+    /// Returns an `nft` script that replaces the host's entire table.
     pub(super) fn to_nft_table(&self, host: Host) -> String {
         let (mut input, mut output) = (String::new(), String::new());
         for ((from, to), faults) in &self.faults {
             for fault in faults {
                 let source = format!("ip saddr {}", from.address());
                 let random_match = |per_mille: u32| format!("numgen random mod 1000 < {per_mille}");
-                // Writing to a string does not fail.
+                // Writing to a `String` cannot fail.
                 let _ = match fault {
                     PacketFault::Drop if *to == host => writeln!(input, "{source} drop"),
                     PacketFault::Loss(per_mille) if *to == host => {
@@ -61,7 +61,7 @@ impl PacketRules {
             ("in", "type filter hook input priority 0;", input),
             ("out", "type filter hook output priority 0;", output),
         ] {
-            // A chain that is not there costs nothing.
+            // Omit empty chains to avoid their per-packet overhead.
             if !rules.is_empty() {
                 let _ = writeln!(table, "chain {name} {{\n{hook}\n{rules}}}");
             }

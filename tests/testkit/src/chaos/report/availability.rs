@@ -1,4 +1,4 @@
-//! How the cluster served: gaps, calls, latencies.
+//! Availability statistics: gaps in service, response counts and latencies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,15 +10,14 @@ use crate::clock::Moment;
 use crate::history::{Call, Record};
 use crate::percentiles::Percentiles;
 
-/// Shorter times without an answer are no gap.
+/// Shorter periods without a response are not reported as gaps.
 const GAP_MS_MIN: u64 = 250;
 
-/// A time without any answer to any client.
+/// A period in which no client received a response.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct ServiceGap {
-    /// From.
+    /// Start of the gap, relative to the start of the run.
     pub from_ms: u64,
-    /// How long.
     pub length_ms: u64,
 }
 
@@ -28,38 +27,32 @@ impl ServiceGap {
     }
 }
 
-/// One second of a run.
+/// Statistics for one second of a run.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct SecondStats {
-    /// Which one.
+    /// Seconds since the start of the run.
     pub second: u64,
-    /// Calls that were answered in it.
     pub responses: usize,
-    /// Half of the calls that wait for nobody were answered within …
+    /// Median latency, excluding blocking acquires.
     pub p50_ms: Option<f64>,
-    /// … and 99 of a hundred within.
+    /// 99th percentile latency, excluding blocking acquires.
     pub p99_ms: Option<f64>,
 }
 
-/// Many of them, in ms.
+/// Summary statistics of gap lengths.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct GapSummary {
-    /// How many.
     pub count: usize,
-    /// Half of them were no longer.
     pub p50_ms: u64,
-    /// 99 of a hundred were no longer.
     pub p99_ms: u64,
-    /// The longest.
     pub max_ms: u64,
-    /// All together.
     pub sum_ms: u64,
 }
 
 impl GapSummary {
     pub(super) fn from_gaps(gaps: &[ServiceGap]) -> Self {
         let percentiles = Percentiles::new(gaps.iter().map(|gap| Duration::from_millis(gap.length_ms)).collect());
-        // Of none, all are 0.
+        // With no gaps, the percentiles are NaN, which casts to 0.
         let percentile = |percent| percentiles.percentile_ms(percent) as u64;
         let sum_ms = gaps.iter().map(|gap| gap.length_ms).sum();
         Self { count: gaps.len(), p50_ms: percentile(50), p99_ms: percentile(99), max_ms: percentile(100), sum_ms }
@@ -92,7 +85,7 @@ pub(super) fn stats_by_second<'a>(records: impl Iterator<Item = &'a Record>, sta
     seconds.into_iter().map(second).collect()
 }
 
-/// Its answer may take long because others hold the lock.
+/// Returns whether the call may wait for another holder, which would inflate its latency.
 fn is_blocking_acquire(record: &Record) -> bool {
     matches!(&record.call, Call::Acquire(acquire) if acquire.wait_ms.is_some())
 }

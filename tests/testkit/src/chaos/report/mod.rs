@@ -1,4 +1,4 @@
-//! The result of a run, as JSON and as a summary.
+//! The report of a run, as JSON and as a text summary.
 
 mod availability;
 
@@ -22,98 +22,87 @@ use crate::checker::Invariant;
 use crate::clock::Moment;
 use crate::history::{Record, Response};
 
-/// Everything about a run, in numbers. Times are in ms from its first grant.
+/// The results of a run. Timestamps are in milliseconds since the first grant.
 #[derive(Debug, Clone, Serialize)]
 pub struct RunReport {
-    /// What was under test.
+    /// Name of the system under test.
     pub target: String,
-    /// What its clients did.
     pub workload: WorkloadKind,
-    /// What everything follows from.
     pub seed: u64,
-    /// The command that repeats it.
+    /// The command line that reproduces the run.
     pub command: String,
-    /// How long faults were brought, in seconds.
+    /// Duration of the fault injection period.
     pub fault_seconds: f64,
-    /// With the start, the healing and the verdict.
+    /// Total duration, including startup, recovery and verification.
     pub total_seconds: f64,
-    /// Whether snapshots were frequent and logs short.
+    /// Whether nodes took frequent snapshots and kept short logs.
     pub small_logs: bool,
-    /// Calls of clients that were sent.
+    /// Number of calls sent by the clients.
     pub operations: usize,
-    /// Grants among them.
+    /// Number of calls that resulted in a grant.
     pub grants: usize,
-    /// Calls whose fate nobody knows.
+    /// Number of calls whose outcome is unknown.
     pub unknown_calls: usize,
-    /// Calls that were refused or certainly not done.
+    /// Number of calls that were rejected or definitely not applied.
     pub failed_calls: usize,
-    /// Faults that were brought.
+    /// The faults that were injected.
     pub faults: Vec<FaultRow>,
-    /// Steps that found nobody to hit.
+    /// Steps that were skipped because no victim was available.
     pub skipped_steps: Vec<String>,
-    /// Faults that this machine does not allow, and why.
+    /// Faults that this machine does not support, with the reason for each.
     pub unsupported_faults: Vec<(ChaosFault, String)>,
-    /// Who led from when on.
+    /// Leader changes, as pairs of timestamp and new leader.
     pub leaders: Vec<(u64, Option<u64>)>,
-    /// Times without any answer.
+    /// Periods without any successful response.
     pub gaps: Vec<ServiceGap>,
-    /// Times without any grant.
+    /// Periods without any grant.
     pub grant_gaps: Vec<ServiceGap>,
-    /// Those in short.
     pub grant_gap_summary: GapSummary,
-    /// What clients counted on, where that is what they are judged by.
+    /// The result of the client-side mutual exclusion check. Only set for the compete workload.
     pub exclusion: Option<mutual_exclusion::ExclusionVerdict>,
-    /// C10: updates that were lost where nobody looked at tokens.
+    /// Number of updates lost by resources that do not check fencing tokens (C10).
     pub unguarded_lost_updates: usize,
-    /// How others held the run up.
     pub cpu_contention: ContentionStats,
-    /// When the machine itself stood still: not the cluster's fault.
+    /// Periods during which the whole machine stalled. They are not attributed to the cluster.
     pub stalls: Vec<ServiceGap>,
-    /// Calls and latencies, second by second.
+    /// Response counts and latencies for each second.
     pub by_second: Vec<SecondStats>,
-    /// What each invariant was held against.
+    /// Check results for each invariant.
     pub invariants: Vec<InvariantRow>,
-    /// What broke, in words.
+    /// Descriptions of all violations.
     pub violations: Vec<String>,
-    /// C13: from the last fault healed until every client process had fresh grants, in ms.
+    /// Time from healing the last fault until every client process had new grants (C13).
     pub fresh_grants_ms: Option<u64>,
-    /// The same until all nodes had stopped in the same state, in ms.
+    /// Time from healing the last fault until all nodes had converged.
     pub converged_ms: Option<u64>,
-    /// Cells that were hit.
+    /// The cells that were hit, with their hit counts.
     pub coverage: Vec<(CoverageCell, u64)>,
 }
 
-/// One fault as it was brought.
+/// An injected fault in the report.
 #[derive(Debug, Clone, Serialize)]
 pub struct FaultRow {
-    /// What.
     pub fault: ChaosFault,
-    /// On whom.
     pub role: VictimRole,
-    /// By name.
     pub victim: String,
-    /// From.
+    /// When the fault was injected.
     pub from_ms: u64,
-    /// Until it was taken back.
+    /// When the fault was healed.
     pub until_ms: u64,
-    /// What was aimed at.
     pub planned_phase: Phase,
-    /// What was hit.
     pub phases_hit: Vec<Phase>,
-    /// What became of it.
+    /// Fault-specific details.
     pub notes: Vec<String>,
 }
 
-/// One invariant.
+/// The check result for one invariant.
 #[derive(Debug, Clone, Serialize)]
 pub struct InvariantRow {
-    /// Its name.
     pub name: String,
-    /// What it says.
+    /// The statement of the invariant.
     pub rule: String,
-    /// Facts that were held against it.
+    /// Number of facts checked against the invariant.
     pub checked: usize,
-    /// Breaches.
     pub violated: bool,
 }
 
@@ -206,7 +195,7 @@ impl RunReport {
         }
     }
 
-    /// A few lines for whoever watches.
+    /// Returns a short human-readable summary.
     #[must_use]
     pub fn summary(&self) -> String {
         let longest = self.gaps.iter().map(|gap| gap.length_ms).max().unwrap_or(0);
@@ -225,7 +214,7 @@ impl RunReport {
             self.cpu_contention.stolen_percent,
         );
         let GapSummary { count, p50_ms, p99_ms, max_ms, .. } = self.grant_gap_summary;
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{count} gaps without a grant: p50 {p50_ms} ms, p99 {p99_ms} ms, longest {max_ms} ms; ");
         if let Some(exclusion) = &self.exclusion {
             let _ = write!(text, "{exclusion}; ");
@@ -236,12 +225,12 @@ impl RunReport {
     }
 }
 
-/// From the start of a run, in ms; what was before is at 0.
+/// Returns the milliseconds from `started` to `moment`, or 0 if `moment` is earlier.
 fn ms_since(moment: Moment, started: Moment) -> u64 {
     u64::try_from(moment.since(started).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Whether the cluster did what it was asked.
+/// Returns whether the call completed and the cluster executed it.
 fn has_definite_response(record: &Record) -> bool {
     record.completed_at.is_some()
         && record.is_call()

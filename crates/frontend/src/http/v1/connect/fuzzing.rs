@@ -10,7 +10,7 @@ use super::task;
 use crate::http::v1::error::HttpError;
 use crate::validate;
 
-/// Reads the input, and discards what is written.
+/// A fake socket that reads from the fuzz input and discards writes.
 struct InputSocket<'a>(Cursor<&'a [u8]>);
 
 impl Read for InputSocket<'_> {
@@ -29,7 +29,8 @@ impl Write for InputSocket<'_> {
     }
 }
 
-/// Decodes frames and their requests. The errors must form a valid message. Returns whether a request was valid.
+/// Decodes frames and their requests, and checks that the error responses form valid JSON. Returns whether any request
+/// was valid.
 pub(crate) fn run(data: &[u8]) -> bool {
     let mut socket =
         WebSocket::from_raw_socket(InputSocket(Cursor::new(data)), Role::Server, Some(task::websocket_config()));

@@ -11,7 +11,7 @@ use crate::http::v1::body;
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{parse_end_hold_request, parse_hold_request};
 
-/// A message is complete once it has this size. One more response may exceed it.
+/// A message is closed once it reaches this size, so its last response may exceed it.
 const MESSAGE_TARGET_BYTES: usize = 256 * 1024;
 
 /// One element of a client's message.
@@ -28,7 +28,7 @@ pub(super) struct Request {
 enum CallName {
     Hold,
     Release,
-    /// A newer client may send it, so it fails alone and the connection stays open.
+    /// A call that a newer client may send. Only that request fails, and the connection stays open.
     #[serde(other)]
     Unknown,
 }
@@ -43,7 +43,7 @@ pub(super) fn parse_requests(message: &[u8]) -> Result<Vec<Request>, serde_json:
 }
 
 impl Request {
-    /// The name of the call in metrics, and its operation.
+    /// Parses the body. Returns the call's metric label and the operation.
     pub(super) fn into_operation(self) -> (&'static str, Result<Operation, HttpError>) {
         let fields = body::parse(self.body.as_deref().map_or("", RawValue::get).as_bytes());
         match self.call {
@@ -59,7 +59,7 @@ impl Request {
     }
 }
 
-/// Responses that have not been sent, as the contents of the lists of one or more messages.
+/// Unsent responses, serialized into comma-separated batches of one message each.
 #[derive(Default)]
 pub(super) struct ResponseBuffer {
     batches: VecDeque<Vec<u8>>,
@@ -95,7 +95,7 @@ impl ResponseBuffer {
         self.push(n, status, &body);
     }
 
-    /// Removes the oldest responses. Without any, the message has an empty list.
+    /// Removes the oldest batch and returns it as a message. If the buffer is empty, the message has no responses.
     pub(super) fn next_message(&mut self, is_leader: bool) -> String {
         let start = if is_leader { r#"{"leader":true,"responses":["# } else { r#"{"leader":false,"responses":["# };
         let batch = self.batches.pop_front().unwrap_or_default();

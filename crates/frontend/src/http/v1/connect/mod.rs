@@ -1,7 +1,7 @@
 //! `/v1/connect`: a WebSocket that carries `hold` and `release` for any number of holds (docs/http.md).
 //!
-//! This file has the handshake, [`message`] the format, and [`task`] serves an open connection. Holds do not belong to a
-//! connection, so nothing is cleaned up when it breaks.
+//! This file implements the handshake, [`message`] defines the format, and [`task`] serves an open connection. Holds
+//! are not tied to a connection, so nothing is cleaned up when it closes.
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
@@ -39,15 +39,17 @@ const TOKEN_SUBPROTOCOL_PREFIX: &str = "leasehold.bearer.";
 /// From RFC 6455, section 1.3.
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Ties an upgraded connection to its listener, which hyper no longer does.
+/// Keeps an upgraded connection part of its listener's graceful shutdown, because hyper stops tracking it after the
+/// upgrade.
 #[derive(Clone)]
 pub(crate) struct ShutdownHandle {
     pub(crate) stop: CancellationToken,
-    /// The listener waits until this is dropped.
+    /// The listener's shutdown waits until this is dropped.
     pub(crate) _drain_guard: watch::Receiver<()>,
 }
 
-/// Prepares a request with an `Upgrade` header, before anything authenticates it.
+/// Copies a token from the subprotocols to the `Authorization` header and attaches the shutdown handle. Must run before
+/// the request is authenticated.
 pub(crate) fn prepare_upgrade<B>(request: &mut Request<B>, shutdown: ShutdownHandle) {
     let token = header_items(request.headers(), &SEC_WEBSOCKET_PROTOCOL)
         .find_map(|item| item.strip_prefix(TOKEN_SUBPROTOCOL_PREFIX));
@@ -57,7 +59,7 @@ pub(crate) fn prepare_upgrade<B>(request: &mut Request<B>, shutdown: ShutdownHan
     request.extensions_mut().insert(shutdown);
 }
 
-/// Accepts the upgrade of an authenticated client, and starts its task.
+/// Authenticates the client, accepts the upgrade and spawns the connection's task.
 pub(super) fn accept(calls: &Arc<CallHandler>, peer: Peer, mut request: Request) -> Result<Response, HttpError> {
     let caller =
         ClientContext { api: Api::WebSocket, ..HttpClient::authenticate(peer, request.headers(), calls).identity };
@@ -98,7 +100,7 @@ fn upgrade(calls: &Arc<CallHandler>, caller: ClientContext, request: &mut Reques
     Ok((StatusCode::SWITCHING_PROTOCOLS, upgraded, protocol, ()).into_response())
 }
 
-/// The comma-separated items of all headers with this name.
+/// Returns the comma-separated items of all headers with this name.
 fn header_items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + use<'a> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim)

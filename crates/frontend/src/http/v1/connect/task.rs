@@ -1,4 +1,4 @@
-//! Serves one open WebSocket. Whatever has finished is sent in one message, with no timer.
+//! Serves one open WebSocket. All completed responses are sent in one message, without a batching timer.
 //!
 //! The connection is not read while `stream_operations_max` requests are running, or while a write is blocked. Long
 //! polls have their own limit, so that they cannot hold up renewals and releases.
@@ -35,29 +35,29 @@ use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
 use crate::quota::SharePermit;
 
-/// tungstenite clears this buffer before every read, so a large one is slow.
+/// tungstenite zeroes this buffer before every read, so a large one is slow.
 const READ_BUFFER_BYTES: usize = 2 * 1024;
 /// A client that blocks a write for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client has to confirm a close. Closing the socket sooner could reset it, and discard unread responses.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// A connection may have this much unread even when the node has reached `unread_bytes_max`.
+/// A connection may have this many unread bytes even when the node has reached `unread_bytes_max`.
 const FAIR_SHARE_BYTES: usize = 64 * 1024;
-/// Further long polls end after a random part of their time. Otherwise thousands that started together would also be
-/// repeated together, and delay handovers.
+/// Above this many long polls on a connection, new ones are shortened by a random amount. Otherwise thousands that
+/// started together would also be repeated together and delay lock handovers.
 const LONG_POLL_JITTER_THRESHOLD: usize = 100;
 /// RFC 6455 limits the payload of a close frame, which starts with the code, to 125 bytes.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
 
-/// A request that is one command. Nearly all are, and they need no future of their own.
+/// A request that submits a single command. Nearly all requests do, and they need no future of their own.
 struct SingleCommandRequest {
     n: u64,
     call: CallTimer,
-    /// None for a release.
+    /// `None` for a release.
     hold: Option<PendingHold>,
 }
 
-/// A hold request that needed a future.
+/// The result of a hold request that ran as a future.
 struct FinishedHold {
     n: u64,
     call: CallTimer,
@@ -69,16 +69,16 @@ struct WebSocketTask {
     calls: Arc<CallHandler>,
     caller: ClientContext,
     leader: watch::Receiver<Option<u64>>,
-    /// Requests that were read and have not started.
+    /// Requests that have been read but not started.
     queued: std::vec::IntoIter<Request>,
     commands: Submissions<SingleCommandRequest>,
     running: FuturesUnordered<BoxFuture<'static, FinishedHold>>,
-    /// How many of `running` are long polls.
+    /// Number of futures in `running` that are long polls.
     long_polls: usize,
     responses: ResponseBuffer,
 }
 
-/// Serves the connection until it breaks, or until `stop` and the last response.
+/// Serves the connection until it fails, or until `stop` is canceled and the last response is sent.
 pub(super) async fn serve<S>(stream: S, calls: Arc<CallHandler>, caller: ClientContext, stop: &CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -101,7 +101,7 @@ where
         while socket.next().await.transpose()?.is_some() {}
         Ok::<(), Error>(())
     };
-    // The socket is closed in any case.
+    // The socket is closed whether or not the client confirms.
     let _confirmed = timeout(CLOSE_TIMEOUT, closing).await;
 }
 
@@ -114,7 +114,7 @@ pub(super) fn websocket_config() -> WebSocketConfig {
 }
 
 impl WebSocketTask {
-    /// Returns why this node closes the connection, or None if it is broken.
+    /// Runs the request loop. Returns the close frame to send, or `None` if the connection is broken.
     async fn run<S>(&mut self, socket: &mut WebSocketStream<S>, stop: &CancellationToken) -> Option<CloseFrame>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -143,7 +143,7 @@ impl WebSocketTask {
                     }
                 }
             }
-            // The entry that completed a release may also have ended a long poll.
+            // The log entry that completed a release may also have ended a long poll.
             while !self.running.is_empty()
                 && let Some(finished) = self.running.next().now_or_never().flatten()
             {
@@ -152,7 +152,7 @@ impl WebSocketTask {
         }
     }
 
-    /// Sends one message. None: the connection is broken, or its client does not read.
+    /// Returns `None` if the connection is broken or the client is not reading.
     async fn send_next_message<S>(&mut self, socket: &mut WebSocketStream<S>) -> Option<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -179,7 +179,7 @@ impl WebSocketTask {
     fn handle_message(&mut self, message: Result<Message, Error>) -> Result<(), Option<CloseFrame>> {
         let data = match message {
             Ok(message @ (Message::Text(_) | Message::Binary(_))) => message.into_data(),
-            // tungstenite responds to pings and to a close.
+            // tungstenite responds to ping and close frames itself.
             Ok(_) => return Ok(()),
             Err(Error::Capacity(_)) => {
                 return Err(Some(close_frame(CloseCode::Size, &format!("a message exceeds {BODY_BYTES_MAX} bytes"))));
@@ -196,7 +196,7 @@ impl WebSocketTask {
         }
         let requests = message::parse_requests(&data).map_err(|error| {
             let expected = r#"expected [{"n": 1, "call": "hold", "body": {}}]"#;
-            // The text of the error could quote a hold's id, which is a secret.
+            // Report only the position, because the error text could quote a hold's id, which is secret.
             close_frame(
                 CloseCode::Invalid,
                 &format!("{expected}: error at line {}, column {}", error.line(), error.column()),
@@ -258,12 +258,13 @@ impl WebSocketTask {
         }));
     }
 
-    /// Applies the limits on long polls. A holder's renewal is never rejected: beyond a limit, it just does not wait.
+    /// Applies the limits on long polls. A holder's renewal is never rejected. If a limit is reached, it returns
+    /// without waiting.
     fn admit_long_poll(&self, message: &mut v1::HoldRequest) -> Result<Option<SharePermit>, CallError> {
         if message.wait_ms() == 0 {
             return Ok(None);
         }
-        // A late request is repeated while the earlier one still waits.
+        // Allow twice the limit, because a client resends an overdue request while the original is still waiting.
         let max = self.calls.options().stream_waits_max;
         let has_capacity = self.long_polls < max.saturating_mul(2);
         if message.token == 0 {

@@ -112,7 +112,7 @@ fn command_stdout(program: &str, arguments: &[&str]) -> Option<String> {
     String::from_utf8(result.stdout).ok()
 }
 
-/// Writes past the output capture of the test harness.
+/// Writes directly to stderr to bypass the test harness's output capture.
 fn report_skipped(reason: &str) {
     writeln!(std::io::stderr(), "SKIPPED: the comparison with glibc: {reason}").unwrap();
 }

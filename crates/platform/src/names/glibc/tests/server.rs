@@ -1,4 +1,5 @@
-//! Name servers that follow the `dns` rules of a scenario. They encode responses without the resolver's library.
+//! Fake name servers that follow a scenario's `dns` rules. They encode responses by hand, independently of the
+//! resolver's DNS library.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -144,7 +145,7 @@ fn encode_record(owner: &[u8], record_type: u8, data: &[u8]) -> Vec<u8> {
     [owner, &[0, record_type, 0, 1, 0, 0, 0, 60, 0, data.len().try_into().unwrap()], data].concat()
 }
 
-/// Each server has other addresses for each name, so a result shows which server and search domain were used.
+/// Derives a distinct address for each server and name, so a result shows which server and search domain were used.
 fn fake_address(key: (&str, &str, u8), record_type: u8) -> Vec<u8> {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
