@@ -18,7 +18,7 @@ const PROGRESS_GRANTS: u64 = 15;
 /// Number of entries that a log needs after its snapshot to exercise every log invariant.
 const REPLAYABLE_ENTRIES_MIN: usize = 2;
 
-/// Limits concurrent clusters to what two cores can run without delays. A cluster is idle most of the time.
+/// Limits the number of concurrent clusters so that two cores can keep up. A cluster is idle most of the time.
 static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(3);
 
 /// Waits until this test binary may start another cluster.

@@ -206,7 +206,8 @@ pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize)
     problem.map_or(Ok(()), |problem| Err(Failure::usage(problem)))
 }
 
-/// Rejects more clients per stream than a node processes concurrently.
+/// Returns an error if a stream would have more clients than the number of operations that a node processes
+/// concurrently per stream.
 pub(super) fn validate_clients_per_connection(clients: usize, connections: usize) -> Result<(), Failure> {
     if clients.div_ceil(connections.max(1)) <= CLIENTS_PER_CONNECTION_MAX {
         return Ok(());

@@ -37,7 +37,8 @@ pub struct LocalClusterOptions<'a> {
     pub dir_prefix: &'a str,
     /// The parent of the temporary directory. Defaults to the system's temporary directory.
     pub parent_dir: Option<&'a Path>,
-    /// Whether to use the default ports, and those following them, if they are free.
+    /// Whether to use the default ports (from 7400 for the first node, from 7410 for the second, and so on) if they are
+    /// free.
     pub prefer_default_ports: bool,
     /// Whether to also listen for Redis clients.
     pub redis: bool,

@@ -130,7 +130,7 @@ pub async fn exit_on_signal_if_init(subcommand: impl Future<Output = Result<Exit
     }
 }
 
-/// Terminates this process with `signal`. After a normal exit, the calling shell would continue its script.
+/// Terminates this process with `signal` rather than exiting normally, so that the calling shell aborts its script too.
 pub fn terminate_with_signal(signal: Signal) -> Exit {
     // PID 1 in a container cannot kill itself with a signal.
     if !getpid().is_init() {

@@ -13,7 +13,8 @@ use rand::Rng;
 pub struct Actor(Arc<str>);
 
 impl Actor {
-    /// Returns the actor with this name, of 1 to 128 bytes (a namespace limit). Names are scoped to a session.
+    /// Returns the actor with this name. The name must be 1 to 128 bytes long (the maximum is a per-namespace limit),
+    /// and is scoped to a session.
     pub fn new(name: impl Into<String>) -> Self {
         Self(name.into().into())
     }

@@ -118,7 +118,8 @@ pub struct Deadlock {
     /// Each request waits for its lock, which the next request holds or is queued for ahead of it. The last request
     /// waits for the first, which is the one that was rejected.
     pub cycle: Vec<v1::DeadlockStep>,
-    /// The number of further requests in the cycle. A repeated response lists only the first two.
+    /// The number of requests omitted from `cycle`. When the cluster repeats its response for a retry, `cycle` contains
+    /// only the first two.
     pub more: u32,
 }
 

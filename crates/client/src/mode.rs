@@ -51,12 +51,12 @@ pub struct LockSpec {
 }
 
 impl LockSpec {
-    /// Returns an exclusive lock.
+    /// Returns a request for the lock `name` in exclusive mode.
     pub fn exclusive(name: impl Into<String>) -> Self {
         Self { name: name.into(), mode: LockMode::Exclusive }
     }
 
-    /// Returns a shared lock.
+    /// Returns a request for the lock `name` in shared mode.
     pub fn shared(name: impl Into<String>) -> Self {
         Self { name: name.into(), mode: LockMode::Shared }
     }
@@ -77,7 +77,7 @@ impl LockSpec {
 }
 
 impl<S: Into<String>> From<S> for LockSpec {
-    /// Returns an exclusive lock.
+    /// Returns a request for the lock `name` in exclusive mode.
     fn from(name: S) -> Self {
         Self::exclusive(name)
     }

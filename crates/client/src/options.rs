@@ -51,8 +51,8 @@ pub struct ClientOptions {
     pub session_ttl: Duration,
     /// A note that is shown in the metadata of the client's sessions, next to the host and process id.
     pub session_note: String,
-    /// The share of a lease that the client deducts for clock drift, in parts per million. The leader's clock runs slow
-    /// by its own allowance; this is the matching allowance for the client's clock.
+    /// The fraction of a TTL that the client deducts to allow for drift of its own clock, in parts per million. The
+    /// leader allows for drift of its clock separately, by running it slightly slow.
     pub drift_max_ppm: u32,
     /// The source of real time.
     pub clock: Clock,

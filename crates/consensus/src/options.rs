@@ -35,7 +35,7 @@ pub struct NodeOptions {
     /// The highest format level that this node advertises, at most [`LEVEL_MAX`]. Lower values are for tests and for
     /// rehearsing an upgrade.
     pub level_max: u32,
-    /// Leadership returns to the healthy voter with the highest priority.
+    /// This node's leader priority. Leadership returns to the healthy voter with the highest one.
     pub leader_priority: u32,
     /// Timeouts and size limits.
     pub tuning: Tuning,
@@ -69,7 +69,7 @@ pub struct Tuning {
     pub election_max: Duration,
     /// Number of entries between two snapshots.
     pub snapshot_entries: u64,
-    /// Number of entries retained before a snapshot, for followers that lag slightly.
+    /// Number of entries that stay in the log although a snapshot covers them, for followers that lag slightly.
     pub keep_entries: u64,
     /// Approximate limit on the size of the log, in bytes, while the state is small. Above it, the node writes a
     /// snapshot and purges the log regardless of the number of entries. A node that was offline may have to apply this

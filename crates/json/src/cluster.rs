@@ -17,7 +17,7 @@ pub struct StatusJson<'a> {
     unavailable_reason: Option<&'a str>,
     /// Legacy alias for `unavailable_reason`.
     trouble: Option<&'a str>,
-    /// The number of additional node failures that the cluster can tolerate. Absent if the cluster is unavailable.
+    /// The number of additional node failures that the cluster can tolerate. `None` if the cluster is unavailable.
     failures_tolerated: Option<u32>,
     /// During a secret rotation, whether all nodes have the same secret file, so that the next round can begin.
     secret_round: Option<SecretRotation>,
@@ -28,34 +28,34 @@ pub struct StatusJson<'a> {
 struct NodeJson<'a> {
     id: u64,
     address: &'a str,
-    /// The address that other nodes connect to. Absent if unknown to the responding node.
+    /// The address that other nodes connect to. `None` if unknown to the responding node.
     peer_address: Option<&'a str>,
     role: String,
     applied: u64,
     up: bool,
-    /// The highest format level that the node supports. Absent if the node is unreachable.
+    /// The highest format level that the node supports. `None` if the node is unreachable.
     level_max: Option<u32>,
     /// The last log index at which this node's state matched that of the responding node.
     agreed_at: Option<u64>,
-    /// The log index at which the states diverged. Absent if they never did.
+    /// The log index at which the states diverged. `None` if they never did.
     differs_at: Option<u64>,
-    /// The node's software version. Absent if the node is unreachable or does not report it.
+    /// The node's software version. `None` if the node is unreachable or does not report it.
     version: Option<&'a str>,
-    /// Distinguishes builds of the same version. Absent if the node is unreachable, or too old to report it.
+    /// Distinguishes builds of the same version. `None` if the node is unreachable, or too old to report it.
     build: Option<&'a str>,
-    /// The node's Raft id. Absent if the responding node is too old to report it.
+    /// The node's Raft id. `None` if the responding node is too old to report it.
     member_id: Option<u64>,
     /// The percentage of the log that the node has received, while it is joining.
     catching_up: Option<u32>,
-    /// The TLS mode of the node's ports: `none`, `optional` or `required`. Absent if the node is unreachable or does
+    /// The TLS mode of the node's ports: `none`, `optional` or `required`. `None` if the node is unreachable or does
     /// not report it.
     encryption: Option<&'a str>,
-    /// The public names of the secrets that the node trusts, of which it uses the first. `own` stands for a certificate
-    /// from a custom CA. Absent if the node has no TLS or does not report them.
+    /// The public names of the secrets that the node trusts. The first is the one in use. `own` stands for a
+    /// certificate from a custom CA. `None` if the node has no TLS or does not report them.
     secrets: Option<&'a [String]>,
     /// The round-trip time to each member that the node can reach.
     round_trips: Vec<RoundTripJson>,
-    /// The node's wall clock minus the median of the voters' wall clocks. Absent if unknown.
+    /// The node's wall clock minus the median of the voters' wall clocks. `None` if unknown.
     clock_skew_ms: Option<i64>,
     leader_priority: u32,
 }

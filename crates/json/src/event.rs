@@ -67,13 +67,13 @@ impl WatchControlJson {
         Self { r#type: "started", revision: RevisionText(from).to_string(), after: None }
     }
 
-    /// Returns the message that the events between `after` and `from` are unavailable. All events after `from` follow.
+    /// Returns a gap message: the events between `after` and `from` are unavailable. All events after `from` follow.
     #[must_use]
     pub fn gap(after: Revision, from: Revision) -> Self {
         Self { r#type: "gap", after: Some(RevisionText(after).to_string()), ..Self::started(from) }
     }
 
-    /// Returns the message that there are no further events up to `revision`.
+    /// Returns a progress message: there are no further events up to `revision`.
     #[must_use]
     pub fn progress(revision: Revision) -> Self {
         Self { r#type: "progress", ..Self::started(revision) }

@@ -142,8 +142,8 @@ fn collect_variables(command: &Command, known: &mut BTreeSet<String>) {
 }
 
 /// Removes empty `--namespace` flags, which scripts produce from an unset variable, so that the namespace falls back to
-/// the environment or the default. They are kept for `limits` and `access`, which reject them because they change a
-/// namespace's settings.
+/// the environment or the default. `limits` and `access` change a namespace's settings, so they keep an empty flag and
+/// reject it.
 fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
     if line.get(1).is_some_and(|subcommand| subcommand == "limits" || subcommand == "access") {
         return line;

@@ -46,7 +46,7 @@ pub(crate) struct DevArgs {
     log_format: Option<LogFormat>,
 }
 
-/// Runs the node until SIGINT or SIGTERM, then deletes its data.
+/// Runs the node until it receives a termination signal, then deletes its data.
 pub(crate) async fn run(args: DevArgs) -> ExitCode {
     report(dev(args).await)
 }

@@ -41,18 +41,18 @@ struct KeySlot<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Change {
     Unchanged,
-    /// The key was absent.
+    /// Acquires a key that was absent.
     Acquired {
         value: Bytes,
         ttl_ms: Option<u64>,
     },
-    /// The key was held.
+    /// Sets the TTL of a key that was held.
     Extended {
         /// `None` removes the TTL.
         ttl_ms: Option<u64>,
         unchecked: bool,
     },
-    /// The key was held.
+    /// Releases a key that was held.
     Released {
         unchecked: bool,
     },

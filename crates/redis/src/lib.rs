@@ -9,8 +9,8 @@
 //!    rereads them and evaluates again, so an effect is never partially applied.
 //!
 //! This crate's tests and `tests/fuzz` test it in isolation. `tests/tests/clients/redis_differential.rs` compares its
-//! replies byte for byte with those of a real redis-server, and `differential/intended.rs` next to it lists all
-//! intentional differences.
+//! replies byte for byte with those of a real redis-server, and `differential/known_differences.rs` next to it lists
+//! all intentional differences.
 
 mod command;
 mod effect;

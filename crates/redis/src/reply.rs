@@ -13,7 +13,6 @@ pub enum Protocol {
 /// A reply that can be encoded in either RESP version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// A null.
     Nil,
     /// A null array, which RESP2 encodes differently from a null string.
     NilArray,

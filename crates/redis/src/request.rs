@@ -76,7 +76,8 @@ impl Decoder {
     pub const WORD_BYTES_MAX: usize = 512 * 1024;
     /// The maximum length of an inline command.
     pub const INLINE_BYTES_MAX: usize = 64 * 1024;
-    /// The maximum number of words in a request before authentication. Lettuce subscribes to 13 Sentinel channels.
+    /// The maximum number of words in a request before authentication. This is enough for Lettuce, which subscribes to
+    /// 13 Sentinel channels.
     pub const UNAUTHENTICATED_WORDS_MAX: usize = 16;
     /// The maximum length of a word before authentication, as in Redis.
     pub const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 * 1024;

@@ -228,7 +228,7 @@ pub struct LockRequest {
     pub mode: Mode,
 }
 
-/// The mode in which a lock is held. [`Mode::compatible`] defines which modes can coexist.
+/// The mode in which a lock is held. [`Mode::is_compatible_with`] determines which modes can coexist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {
     /// Excludes all other holders.
@@ -440,7 +440,7 @@ pub struct ForceRelease {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     /// The underlying acquire, with [`LeaseRequest::Hold`]. Nodes derive the request id from the client's secret hold
-    /// id. The attempt is the client's `send`, where 0 counts as the newest.
+    /// id. The attempt is the `send` field of the client's request, where 0 counts as the newest.
     pub acquire: Acquire,
     /// A token that the client has already received. If set, the locks are never acquired again.
     pub token: Option<FencingToken>,

@@ -43,7 +43,6 @@ pub fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     }
 }
 
-/// Validates a namespace name.
 pub fn namespace(namespace: &str) -> Result<(), Rejection> {
     text("namespace", namespace, NAMESPACE_BYTES_MAX)
 }

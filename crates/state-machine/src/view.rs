@@ -254,7 +254,7 @@ pub struct TableSizes {
     pub grants: usize,
     /// Queued requests.
     pub waits: usize,
-    /// Locks that are held or have waiters.
+    /// Locks that have a holder, a waiter or a lock delay.
     pub locks: usize,
     /// Leases, including sessions.
     pub leases: usize,

@@ -1,5 +1,5 @@
-//! Foreign bytes are refused without a panic and without much memory. This is a process of its own, because it measures
-//! that.
+//! Tests that malformed input is rejected without panics or large allocations. This is a separate test binary because
+//! it measures the process's peak memory.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -165,7 +165,7 @@ fn huge_length_prefix_is_rejected_without_large_allocation() {
     let before_kib = peak_rss_kib();
     let huge_batch = vec![0; codec::BATCH_BYTES_MAX + 1];
     assert!(matches!(codec::decode_batch(&huge_batch), Err(DecodeError::TooLarge { .. })));
-    // A batch that announces 2^32 - 1 commands, and a text, a list and a vector that announce 2^63 items.
+    // A batch that declares 2^32 - 1 commands, then a string and several lists that declare 2^63 items.
     let mut many = codec::encode_batch(LogTime(0), LeaderStamp::default(), &[]).to_vec();
     let count = many.len() - 4;
     many[count..].fill(0xff);
@@ -176,7 +176,7 @@ fn huge_length_prefix_is_rejected_without_large_allocation() {
     assert!(codec::decode::<Vec<LockRequest>>(&with_huge_length(&[])).is_err());
     assert!(codec::decode::<Vec<u128>>(&with_huge_length(&[])).is_err());
     assert!(codec::decode::<Renew>(&with_huge_length(&[])).is_err());
-    // Just below the bound, where the length itself is credible.
+    // A length just below the limit, which passes the size check.
     let plausible_length = [&[codec::VERSION, 252][..], &(15u32 << 20).to_le_bytes()].concat();
     assert!(codec::decode::<Vec<u8>>(&plausible_length).is_err());
     assert!(codec::decode::<Vec<LockRequest>>(&plausible_length).is_err());
@@ -214,7 +214,7 @@ fn decoder_does_not_panic_on_corrupt_input() {
     }
 }
 
-/// Greatest resident size of this process so far.
+/// Returns the peak resident set size of this process.
 fn peak_rss_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();

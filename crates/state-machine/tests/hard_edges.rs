@@ -1,4 +1,5 @@
-//! The state machine is deterministic (RULES.md, M64), only its storage knows sled, and one module encodes bytes.
+//! Checks that the state machine is deterministic (RULES.md, M64), that only the storage module uses sled, and that
+//! only the codec module uses bincode.
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
@@ -14,14 +15,14 @@ fn collect_rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-/// What a file says outside of comments and of its tests.
+/// Returns a file's source without comments and test modules.
 fn read_non_test_code(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap();
     let text = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
     text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
-/// `(words, where they are allowed, why nowhere else)`
+/// `(words, directory where they are allowed, reason for the restriction)`
 const RESTRICTED_WORDS: &[(&[&str], &str, &str)] = &[
     (&["SystemTime", "Instant", "std::time"], "storage/", "log time is the only time"),
     (&["HashMap", "HashSet", "RandomState"], "storage/", "iteration order must not depend on a hash seed"),
@@ -54,7 +55,7 @@ fn restricted_words_appear_only_in_allowed_modules() {
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
-/// The words of the edges are found where they are allowed: the check can fail.
+/// Guards against a search that never matches, which would make the test above pass vacuously.
 #[test]
 fn word_search_finds_known_uses_and_ignores_substrings() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");

@@ -1,4 +1,4 @@
-//! How much memory a held lock and an ended hold take: see docs/performance.md.
+//! Measures the memory used by a held lock and by an ended hold. See docs/performance.md.
 #![allow(clippy::unwrap_used)]
 
 #[path = "state_machine/log.rs"]
@@ -10,19 +10,20 @@ use log::{TestLog, id, new_acquire};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// Hash tables double as they grow. With so many locks they are as full as with a million, which is less than half.
+/// Hash tables grow by doubling. This count gives the same load factor as a million locks, which is below one half.
 const LOCK_COUNT: u64 = 125_000;
-/// Locks that exist before, so that only what a lock adds is counted.
+/// Locks acquired before the measurement, so that it excludes fixed overhead.
 const WARMUP_COUNT: u64 = 1_000;
 const CLIENT_COUNT: u64 = 64;
 const LOCKS_PER_ENTRY: u64 = 256;
 const BYTES_PER_LOCK_MAX: i64 = 400;
-/// Nodes spread holds over 65,536 client numbers, and remember 1.8 million at 30,000 per second. This is a 32nd of each.
+/// Nodes spread holds over 65,536 client numbers and retain 1.8 million holds at 30,000 per second. Both are scaled
+/// down by 32 here.
 const HOLD_CLIENT_COUNT: u64 = 2_048;
 const HOLD_COUNT: u64 = 56_250;
 const HOLDS_PER_ENTRY: u64 = 100;
 
-/// Takes locks under leases of their own, and leaves nothing to write to the checkpoint.
+/// Acquires locks with dedicated leases, then discards the pending checkpoint changes.
 fn acquire_locks(log: &mut TestLog, from: u64, to: u64) {
     for first in (from..to).step_by(LOCKS_PER_ENTRY as usize) {
         let lock = |number| {
@@ -47,7 +48,7 @@ fn held_lock_uses_at_most_400_bytes() {
     println!("{bytes} bytes for each lock");
 }
 
-/// Each lock used to have its own copy of the 5 KB of metadata and value.
+/// The 5 KB of metadata and value must not be copied for each lock.
 #[test]
 fn multi_lock_request_shares_metadata_and_value_in_memory() {
     let names: Vec<String> = (0..64).map(|number| format!("orders/{number}")).collect();
@@ -89,7 +90,7 @@ fn acquire_and_release_holds(log: &mut TestLog, rng: &mut StdRng, from: u64, to:
 
 #[test]
 fn ended_hold_uses_at_most_100_bytes() {
-    // The table of losses has a fixed size, and is full before the measurement starts.
+    // The loss table is bounded, and fills up before the measurement starts.
     let mut log = TestLog::bootstrapped_with(Limits::default(), Bounds { end_records_max: 100, ..Bounds::default() });
     let mut rng = StdRng::seed_from_u64(1);
     acquire_and_release_holds(&mut log, &mut rng, 0, WARMUP_COUNT);

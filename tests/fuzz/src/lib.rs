@@ -18,8 +18,8 @@ use std::alloc::System;
 use cap::Cap;
 use replay::Target;
 
-/// Heap limit for one input. It is above the largest message, snapshot row and log entry, and far below what a length
-/// field can claim.
+/// Heap limit for one input. Larger than any valid message, snapshot row or log entry, but far smaller than the size
+/// that a corrupt length field can specify.
 const HEAP_BYTES_MAX: usize = 256 << 20;
 
 /// An allocation beyond the limit fails and aborts the process, so the fuzzer saves the input.

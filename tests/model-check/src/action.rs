@@ -1,4 +1,4 @@
-//! What can happen next in a state.
+//! The actions that are enabled in a state.
 
 use std::fmt;
 
@@ -9,37 +9,80 @@ use super::message::{Message, last_sent_call, session_id};
 use super::scenario::{AcquirePlan, ClientPlan, LeasePlan, LockIndex, Scenario};
 use super::state::State;
 
-/// One step. Clients and tasks are named by their place in the plan.
+/// One transition. Clients and tasks are identified by their index in the plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
-    /// A client opens its session.
-    OpenSession { client: u8 },
-    /// A client closes a lease.
-    CloseLease { client: u8, lease: u128 },
-    /// A client stops for ever.
-    Crash { client: u8 },
-    /// A task sends its next ask.
-    Acquire { client: u8, task: u8 },
-    /// A task sends the next attempt. `broken`: its call broke before, and the node cancels the attempt.
-    Retry { client: u8, task: u8, after_abort: bool },
-    /// A task sends its acquire through one more node, while it listens to the calls that it has sent before.
-    Resend { client: u8, task: u8, call: CallId },
-    /// A call of a task breaks off: dropped, timed out or cut. Its node notices that.
-    AbortCall { client: u8, task: u8, call: CallId },
-    /// A task gives up.
-    Cancel { client: u8, task: u8 },
-    /// A task hears the answer that is on its way.
-    ReceiveResponse { client: u8, task: u8, call: CallId },
-    /// A task releases some of what it holds.
-    Release { client: u8, task: u8, tokens: Vec<u64> },
-    /// A client renews a lease.
-    Renew { client: u8, lease: u128 },
-    /// A client looks who holds a lock, and ends that grant by force.
-    ForceRelease { client: u8, lock: LockIndex, token: u64 },
-    /// A message arrives, in an entry that moves time by so many steps.
-    Deliver { message: Message, time_steps: u8 },
-    /// Time moves by so many steps.
-    Tick { time_steps: u8 },
+    OpenSession {
+        client: u8,
+    },
+    CloseLease {
+        client: u8,
+        lease: u128,
+    },
+    /// A client crashes and never recovers.
+    Crash {
+        client: u8,
+    },
+    /// A task sends its next acquire.
+    Acquire {
+        client: u8,
+        task: u8,
+    },
+    /// A task sends the next attempt. With `after_abort`, the previous call was aborted and its node cancels that
+    /// attempt.
+    Retry {
+        client: u8,
+        task: u8,
+        after_abort: bool,
+    },
+    /// A task sends its acquire through another node while its earlier calls stay open.
+    Resend {
+        client: u8,
+        task: u8,
+        call: CallId,
+    },
+    /// A call is dropped, times out or loses its connection, and its node detects that.
+    AbortCall {
+        client: u8,
+        task: u8,
+        call: CallId,
+    },
+    /// A task cancels its acquire.
+    Cancel {
+        client: u8,
+        task: u8,
+    },
+    /// A task receives an in-flight response.
+    ReceiveResponse {
+        client: u8,
+        task: u8,
+        call: CallId,
+    },
+    /// A task releases some of its grants.
+    Release {
+        client: u8,
+        task: u8,
+        tokens: Vec<u64>,
+    },
+    Renew {
+        client: u8,
+        lease: u128,
+    },
+    /// A client looks up a holder of the lock and force-releases that grant.
+    ForceRelease {
+        client: u8,
+        lock: LockIndex,
+        token: u64,
+    },
+    /// A message is applied in an entry that advances time by `time_steps`.
+    Deliver {
+        message: Message,
+        time_steps: u8,
+    },
+    /// Time advances by `time_steps`.
+    Tick {
+        time_steps: u8,
+    },
 }
 
 impl fmt::Display for Action {
@@ -55,7 +98,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// All that can happen next. After a broken rule nothing does.
+/// Collects all enabled actions. There are none after a violation.
 pub(super) fn enabled_actions(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
     if state.violation.is_some() {
         return;
@@ -125,7 +168,7 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
         }
         AcquirePhase::Ready | AcquirePhase::Cancelling { .. } => {}
         AcquirePhase::InFlight { last, .. } => {
-            // A client does not come back to an id that it has said nothing about for longer than a call may take.
+            // A client never retries a request ID that has been idle for longer than the maximum call duration.
             let is_within_call_limit = scenario.steps_to_ms(state.now - last.sent_at) <= CALL_MS_MAX;
             if is_within_call_limit && plan.sends_per_attempt > 0 {
                 push_resend_actions(state, client, task, task_state.counter, plan, out);
@@ -167,7 +210,7 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
     }
 }
 
-/// The very same attempt once more, as a proxy repeats it, and the next one.
+/// Adds a duplicate of the current attempt, as a proxy would send, and the next attempt.
 fn push_resend_actions(state: &State, client: u8, task: u8, counter: u8, plan: &AcquirePlan, out: &mut Vec<Action>) {
     let CallId { attempt, duplicate_index } = last_sent_call(&state.sent_messages, (client, counter));
     if duplicate_index + 1 < plan.sends_per_attempt {
@@ -200,7 +243,7 @@ fn may_acquire(
     }
 }
 
-/// Each lock for itself, and all at once.
+/// Adds a release of each lock individually, and one of all locks together.
 fn push_release_actions(scenario: &Scenario, client: u8, task: u8, task_state: &Task, out: &mut Vec<Action>) {
     let releasable = task_state
         .held_grants

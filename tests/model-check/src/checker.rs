@@ -1,4 +1,4 @@
-//! Every state of a world, searched by stateright.
+//! Explores every state of a scenario with stateright.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,26 +14,25 @@ use super::state::State;
 use super::trace;
 use super::transition::apply_action;
 
-/// What came of a world.
+/// The result of checking a scenario.
 #[derive(Debug)]
 pub struct Report {
-    /// Its name.
     pub name: &'static str,
-    /// States that were reached, each as often as it was.
+    /// Number of states visited, including duplicates.
     pub states: usize,
-    /// States that differ.
+    /// Number of distinct states.
     pub unique_states: usize,
-    /// Steps on the longest of the shortest ways to a state.
+    /// Maximum depth of the breadth-first search.
     pub depth: usize,
-    /// How long it took.
+    /// Duration of the search.
     pub seconds: f64,
-    /// A broken rule, with the shortest way there that was found.
+    /// A violation and the shortest trace to it that was found.
     pub violation: Option<(Violation, String)>,
-    /// What the world was to show and has not.
+    /// Required coverage points that were never reached.
     pub missing_coverage: Vec<CoveragePoint>,
 }
 
-/// Shared, so that the report gets at what was seen.
+/// Adapts a scenario to stateright. The `CheckRun` is shared so that the report can read its coverage afterward.
 struct ScenarioModel(Arc<CheckRun>);
 
 const SAFETY_PROPERTY: &str = "no rule is broken";
@@ -55,7 +54,8 @@ impl Model for ScenarioModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        // stateright's own "eventually" only looks at ways that end, and takes ways that meet for one.
+        // stateright's `eventually` only checks paths that terminate and merges paths that meet, so liveness is checked
+        // as an `always` property.
         vec![
             Property::always(SAFETY_PROPERTY, |_, state: &State| state.violation.is_none()),
             Property::always(Invariant::EverythingEventuallyExpires.name(), |search: &Self, state: &State| {
@@ -65,7 +65,7 @@ impl Model for ScenarioModel {
     }
 }
 
-/// Searches a world to its end, or to the first broken rule.
+/// Explores a scenario exhaustively, stopping at the first violation.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "how long it took is told, and nothing follows from it")]
 pub fn check(scenario: Scenario, threads: usize) -> Report {
@@ -102,13 +102,13 @@ fn counterexample(run: &CheckRun, path: Path<State, Action>) -> (Violation, Stri
 }
 
 impl Report {
-    /// Whether everything holds and was shown.
+    /// Returns whether all invariants held and all required coverage was reached.
     #[must_use]
     pub fn passed(&self) -> bool {
         self.violation.is_none() && self.missing_coverage.is_empty()
     }
 
-    /// One line of numbers, and what is wrong.
+    /// Returns a line of statistics, followed by any failures.
     #[must_use]
     pub fn summary(&self) -> String {
         let Self { name, states, unique_states, depth, seconds, .. } = self;

@@ -1,4 +1,5 @@
-//! What must hold after every step. Every rule is said anew here, over what readers see and what clients were told.
+//! The invariant checks that run after every transition. They are implemented independently of the state machine, using
+//! only its public views and the responses that clients received.
 
 use std::sync::Arc;
 
@@ -15,10 +16,10 @@ use super::scenario::{LOCK_NAMES, Scenario};
 use super::state::State;
 use super::view::{LockState, MachineView, RequestStatus, Waiter};
 
-/// A lock that a client may be using at this moment.
+/// A grant that a client may currently be relying on.
 #[derive(Debug, Clone, Copy)]
 struct AssumedGrant {
-    /// Its client's task's request, which may be converting what it holds.
+    /// The task's current request, which may be converting this grant.
     request: RequestKey,
     lease: u128,
     lock: u8,
@@ -26,12 +27,12 @@ struct AssumedGrant {
     token: u64,
 }
 
-/// Rules over what clients count on.
+/// Checks the invariants about the grants that clients rely on.
 pub(super) fn check_client_invariants(scenario: &Scenario, state: &mut State) {
     let clients = (0..).zip(&state.clients);
     let assumed_grants: Vec<AssumedGrant> =
         clients.flat_map(|(client_index, client)| assumed_grants_of(client_index, client, state.now)).collect();
-    // If lock-delays outlast every lease, no lock is granted too early even after a forced release.
+    // If lock delays outlast every lease, mutual exclusion holds even after a force-release.
     let all_have_lock_delay =
         scenario.clients.iter().flat_map(|plan| &plan.tasks).flat_map(|task| &task.acquires).all(|a| a.lock_delay > 0);
     for assumed in &assumed_grants {
@@ -72,7 +73,7 @@ fn assumed_grants_of(client_index: u8, client: &Client, now: u8) -> Vec<AssumedG
     assumed_grants
 }
 
-/// It is held under the token that the client knows, or under the one for which the client's request converted that.
+/// Returns whether the lock is held under the client's token, or under a token from the client's conversion of it.
 fn is_actually_held(view: &MachineView, assumed: &AssumedGrant) -> bool {
     view.locks[usize::from(assumed.lock)].holders.iter().any(|holder| {
         let is_same_grant =
@@ -89,8 +90,8 @@ fn was_force_released(state: &State, assumed: &AssumedGrant) -> bool {
     converted || state.ghost.force_released_tokens.contains(&assumed.token)
 }
 
-/// A node has cancelled on its own. No client may hold what that ended, no answer that is still awaited may tell of it,
-/// and no other call may wait for it.
+/// Checks a cancel that a node sent on its own. It must not end a grant that a client holds or that an in-flight
+/// response reports, nor a wait that another call shares.
 pub(super) fn check_abandon_spares_other_calls(state: &mut State, events: &[Event]) {
     let knows_token = |task: &Task, token: u64| {
         let reports_token = |response: &Response| matches!(response, Response::Granted { grants, .. } if grants.iter().any(|grant| grant.2 == token));
@@ -116,7 +117,7 @@ pub(super) fn check_abandon_spares_other_calls(state: &mut State, events: &[Even
     }
 }
 
-/// Whether a client listens to a call of this attempt that was queued.
+/// Returns whether the client has an open call for this attempt that was queued.
 fn has_waiting_call(state: &State, key: RequestKey, attempt: u32) -> bool {
     let Some(history) = state.ghost.requests.get(&key) else { return false };
     let tasks = state.clients[usize::from(key.0)].tasks.iter().filter(|task| task.counter == key.1);
@@ -124,7 +125,7 @@ fn has_waiting_call(state: &State, key: RequestKey, attempt: u32) -> bool {
     calls.any(|call| u32::from(call.attempt) == attempt && history.abandonable_calls.contains(&call))
 }
 
-/// Rules over the machine, after an entry. `old`: what readers saw before it.
+/// Checks the state machine's invariants after an entry. `old_view` is the view before the entry.
 pub(super) fn check_machine_invariants(run: &CheckRun, state: &mut State, old_view: &MachineView, events: &[Event]) {
     let scenario = &run.scenario;
     let machine_state = Arc::clone(&state.machine_state);
@@ -159,7 +160,6 @@ pub(super) fn check_machine_invariants(run: &CheckRun, state: &mut State, old_vi
     }
 }
 
-/// Whether the holders of a lock may hold it together.
 fn are_holders_compatible(lock: &LockState) -> bool {
     lock.holders.iter().enumerate().all(|(position, holder)| {
         let others = lock.holders.iter().enumerate().filter(|(other, _)| *other != position);
@@ -167,7 +167,7 @@ fn are_holders_compatible(lock: &LockState) -> bool {
     })
 }
 
-/// A request that waits although nothing blocks it in any of its queues: no lock-delay, no holder, and no waiter ahead.
+/// Returns a waiting request that is not blocked by a lock delay, a holder or an earlier waiter in any of its queues.
 fn find_unblocked_waiter(view: &MachineView, delays: &[bool]) -> Option<RequestKey> {
     let all = view.locks.iter().flat_map(|lock| &lock.waiters).map(|waiter| waiter.request);
     all.into_iter().find(|request| {
@@ -183,13 +183,13 @@ fn is_grantable_to(lock: &LockState, waiter: &Waiter, ahead: &[Waiter]) -> bool 
     is_compatible(waiter.mode, holders.map(|holder| holder.mode).chain(ahead.iter().map(|other| other.mode)))
 }
 
-/// What moved in the queues in one entry.
+/// The changes that one entry made to the queues.
 #[derive(Default)]
 struct QueueChanges {
     granted: Vec<RequestKey>,
-    /// Waits that ended without a grant. Those that wait again stand at the end.
+    /// Waits that ended without a grant. If such a request waits again, it joins the back of the queue.
     dequeued: Vec<RequestKey>,
-    /// Tokens that took the place of others.
+    /// Tokens issued by conversions.
     converted_tokens: Vec<u64>,
 }
 
@@ -208,8 +208,8 @@ impl QueueChanges {
     }
 }
 
-/// The request that overtook a waiter: it was granted a lock for which this one still waits ahead. Converts go ahead of
-/// all.
+/// Returns a waiter that `request` overtook: one that was ahead of it for a lock that it was granted, and is still
+/// waiting. Conversions may go ahead of all waiters.
 fn find_overtaken_waiter(
     request: RequestKey,
     old_view: &MachineView,
@@ -244,7 +244,7 @@ fn find_expiry_violation(scenario: &Scenario, view: &MachineView) -> Option<Stri
     Some(format!("lease {orphan:x} has ended: {:?}", view.locks))
 }
 
-/// What a client was told to be over holds and awaits nothing.
+/// Checks that no attempt reported as unsuccessful is holding or waiting for a lock.
 fn check_rejection_is_final(state: &mut State) {
     let violation =
         state.ghost.requests.iter().find_map(|(key, history)| match state.machine_state.view.request_status(*key) {
@@ -262,7 +262,7 @@ fn check_rejection_is_final(state: &mut State) {
     }
 }
 
-/// The rules over the machine alone can fail: shown on pictures that the machine must never give.
+/// Tests that the checks detect violations, using views that the state machine must never produce.
 #[cfg(test)]
 mod tests {
     use leasehold_state_machine::Mode;

@@ -1,4 +1,4 @@
-//! A client: what it has asked for, what it was told, and what it may count on by that.
+//! The client model: its requests, the responses it has received, and the grants it assumes it holds.
 
 use std::collections::BTreeMap;
 
@@ -6,119 +6,110 @@ use leasehold_state_machine::Mode;
 
 use super::scenario::LockIndex;
 
-/// One client. All times are steps.
+/// A client. All times are in steps.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Client {
-    /// It does nothing any more, and hears nothing.
+    /// A crashed client neither sends nor receives anything.
     pub(super) crashed: bool,
-    /// Its session.
     pub(super) session: SessionState,
-    /// In the order of its plan.
+    /// In plan order.
     pub(super) tasks: Vec<Task>,
-    /// Renewals that it has sent.
     pub(super) renewals_sent: u8,
-    /// It has ended a grant by force.
     pub(super) has_force_released: bool,
-    /// Leases that it knows to have lost grants by force, and how many.
+    /// Number of force-releases reported to the client, by lease.
     pub(super) known_force_releases: BTreeMap<u128, u64>,
-    /// Counter of its next request.
     pub(super) next_counter: u8,
 }
 
-/// See [`Client::session`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum SessionState {
-    /// It has none.
+    /// The client does not use a session.
     Unused,
-    /// Not asked for yet.
+    /// `OpenSession` has not been sent yet.
     Unopened,
-    /// Asked for at this step.
+    /// `OpenSession` was sent at step `sent_at`.
     Opening { sent_at: u8 },
-    /// It was told that it is open, and counts on it through this step.
+    /// The session is open, and the client relies on it through step `local_deadline`.
     Open { local_deadline: Option<u8> },
-    /// It has closed it, or was told that it has ended.
+    /// The client closed the session or learned that it has ended.
     Ended,
 }
 
-/// One task.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Task {
-    /// Which ask it is at.
+    /// Index of the current acquire in the task's plan.
     pub(super) acquire_index: u8,
-    /// Counter of that ask's request; 0 before its first send.
+    /// Request counter of the current acquire, or 0 before it is first sent.
     pub(super) counter: u8,
-    /// How far that is.
     pub(super) phase: AcquirePhase,
-    /// What it holds, as far as it knows.
+    /// The grants that the task assumes it holds.
     pub(super) held_grants: Vec<HeldGrant>,
 }
 
-/// See [`Task::phase`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum AcquirePhase {
-    /// Not sent.
+    /// Not sent yet.
     Ready,
-    /// Sent, and listening: to `last`, and to calls that were sent before it and not given up.
-    InFlight { last: Call, earlier: Vec<Call> },
-    /// A cancel was sent, and is not answered.
-    Cancelling { attempt: u8 },
-    /// Answered.
-    Finished { attempt: u8, granted: bool },
+    /// Awaiting a response on `last` or on an earlier call that is still open.
+    InFlight {
+        last: Call,
+        earlier: Vec<Call>,
+    },
+    /// Awaiting the response to a cancel.
+    Cancelling {
+        attempt: u8,
+    },
+    Finished {
+        attempt: u8,
+        granted: bool,
+    },
 }
 
-/// One send of an acquire, through a node of its own.
+/// One send of an acquire. Each call goes through a different node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Call {
-    /// Which.
     pub(super) id: CallId,
-    /// At which step it was sent.
     pub(super) sent_at: u8,
-    /// The answer that is on its way back.
+    /// The in-flight response, if any.
     pub(super) response: Option<Response>,
 }
 
-/// Names a call among those of its request.
+/// Identifies a call within its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct CallId {
-    /// Its attempt.
     pub(super) attempt: u8,
-    /// How many calls of the same attempt were sent before it.
+    /// Number of earlier calls with the same attempt.
     pub(super) duplicate_index: u8,
 }
 
-/// The answer to a call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Response {
-    /// Granted, with what can be counted on, and how many grants of its lease were ended by force.
+    /// The grants, their local deadline, and the lease's force-release count.
     Granted { lease: u128, grants: Vec<(LockIndex, Mode, u64)>, local_deadline: Option<u8>, forced_releases: u64 },
-    /// Not granted. `lost`: what was to be converted is gone too.
+    /// `grant_lost` means that the grant being converted has ended too.
     NotGranted { grant_lost: bool },
 }
 
-/// A lock that a client holds, as far as it knows.
+/// A grant that a client assumes it holds.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct HeldGrant {
-    /// The lease it hangs on.
     pub(super) lease: u128,
-    /// Which lock.
     pub(super) lock: LockIndex,
-    /// The mode in which the client may use it.
+    /// The mode in which the client may use the lock.
     pub(super) mode: Mode,
-    /// Its token.
     pub(super) token: u64,
-    /// Through which step it counts on a lease of its own; None: on nothing.
+    /// The last step at which the client relies on a dedicated lease, or `None` if it does not rely on one.
     pub(super) local_deadline: Option<u8>,
-    /// Of which ask it is.
+    /// Index of the acquire that obtained this grant.
     pub(super) acquire_index: u8,
 }
 
 impl Client {
-    /// Whether it may use its session.
     pub(super) fn has_session(&self) -> bool {
         matches!(self.session, SessionState::Open { .. })
     }
 
-    /// The lowest counter that it has no answer for, or that of a new request.
+    /// Returns the lowest counter with no response yet, or the next counter if there is none.
     pub(super) fn lowest_unanswered(&self) -> u8 {
         let is_unanswered =
             |task: &&Task| matches!(task.phase, AcquirePhase::InFlight { .. } | AcquirePhase::Cancelling { .. });
@@ -126,7 +117,6 @@ impl Client {
         counters.min().unwrap_or(self.next_counter)
     }
 
-    /// Leases that it may renew.
     pub(super) fn renewable_leases(&self, session: u128) -> Vec<u128> {
         let held_leases = self.tasks.iter().flat_map(|task| &task.held_grants).map(|held_grant| held_grant.lease);
         let mut leases: Vec<u128> = held_leases.filter(|lease| *lease != session).collect();
@@ -138,7 +128,7 @@ impl Client {
         leases
     }
 
-    /// Forgets what is no longer counted on, so that states that differ in nothing else are the same.
+    /// Clears local deadlines that have passed, so that otherwise identical states compare equal.
     pub(super) fn clear_expired_deadlines(&mut self, now: u8) {
         let clear_if_expired = |local_deadline: &mut Option<u8>| {
             *local_deadline = local_deadline.filter(|local_deadline| *local_deadline >= now)
@@ -158,7 +148,7 @@ impl Client {
         }
     }
 
-    /// It stops for ever. What it holds it may go on using for as long as it counts on it.
+    /// Crashes the client. It may keep using its locks until their local deadlines.
     pub(super) fn crash(&mut self, session: u128) {
         self.crashed = true;
         let is_session_valid = self.local_deadline_for(session, session, None).is_some();
@@ -170,7 +160,8 @@ impl Client {
         }
     }
 
-    /// Through which step it counts on a lease: its session's time is kept in one place, that of others with each hold.
+    /// Returns the local deadline of a lease. A session's is stored once; a dedicated lease's is stored with each
+    /// grant.
     pub(super) fn local_deadline_for(&self, lease: u128, session: u128, grant_deadline: Option<u8>) -> Option<u8> {
         match self.session {
             SessionState::Open { local_deadline } if lease == session => local_deadline,
@@ -178,8 +169,9 @@ impl Client {
         }
     }
 
-    /// It was told how many grants of a lease were ended by force. Unless it knew, it must look which are still there:
-    /// then it keeps only those that are `held`. Whether it must.
+    /// Handles a reported force-release count. If the count has increased, drops the lease's grants that are not in
+    /// `live_tokens`. Returns whether the count differs from the known one, in which case the client must recheck its
+    /// grants.
     pub(super) fn reconcile_force_releases(&mut self, lease: u128, forced_releases: u64, live_tokens: &[u64]) -> bool {
         let known = self.known_force_releases.get(&lease).copied().unwrap_or(0);
         if forced_releases > known {
@@ -192,7 +184,7 @@ impl Client {
         forced_releases != known
     }
 
-    /// A renewal was answered: the lease is alive.
+    /// Records a successful renewal.
     pub(super) fn record_renewal(&mut self, lease: u128, session: u128, local_deadline: Option<u8>) {
         if let SessionState::Open { local_deadline: session_deadline } = &mut self.session
             && lease == session
@@ -207,7 +199,6 @@ impl Client {
         }
     }
 
-    /// Drops what hangs on a lease that has ended.
     pub(super) fn remove_grants_of_lease(&mut self, lease: u128) {
         for task in &mut self.tasks {
             task.held_grants.retain(|held_grant| held_grant.lease != lease);
@@ -222,7 +213,7 @@ impl Call {
 }
 
 impl AcquirePhase {
-    /// The calls that are listened to.
+    /// Iterates over the open calls.
     pub(super) fn calls(&self) -> impl Iterator<Item = &Call> {
         let (last, earlier) = match self {
             Self::InFlight { last, earlier } => (Some(last), earlier.as_slice()),
@@ -239,7 +230,7 @@ impl AcquirePhase {
         earlier.iter_mut().chain(last)
     }
 
-    /// Stops to listen to a call. Without any other the task has settled for nothing, after so many attempts.
+    /// Closes a call. If no other call is open, the acquire finishes without a grant after `attempts` attempts.
     pub(super) fn remove_call(&mut self, id: CallId, attempts: u8) {
         let Self::InFlight { last, earlier } = self else { return };
         if last.id != id {
@@ -253,7 +244,6 @@ impl AcquirePhase {
 }
 
 impl Task {
-    /// It was granted these locks.
     pub(super) fn add_grants(&mut self, lease: u128, grants: &[(LockIndex, Mode, u64)], local_deadline: Option<u8>) {
         let acquire_index = self.acquire_index;
         let held_grant = |&(lock, mode, token): &(LockIndex, Mode, u64)| HeldGrant {
@@ -267,8 +257,8 @@ impl Task {
         self.held_grants.extend(grants.iter().map(held_grant));
     }
 
-    /// What it holds of a lock was converted to `grant`. It ignores this if it knows that the lease has ended since.
-    /// None: the grant is gone already.
+    /// Applies the conversion of the task's grant on `lock`, unless its lease is already known to have ended. A `grant`
+    /// of `None` means that the converted grant has already ended.
     pub(super) fn apply_conversion(
         &mut self,
         lease: u128,

@@ -1,8 +1,8 @@
-//! What happened somewhere in a world.
+//! Records which interesting situations a scenario reached.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Something that a world can show.
+/// A situation that a scenario can be required to reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 #[expect(missing_docs, reason = "the names say it")]
@@ -53,7 +53,6 @@ pub enum CoveragePoint {
 }
 
 impl CoveragePoint {
-    /// All of it.
     pub const ALL: &'static [Self] = &[
         Self::ImmediateGrant,
         Self::GrantAfterWait,
@@ -101,20 +100,19 @@ impl CoveragePoint {
     ];
 }
 
-/// The set of what was seen; many threads add to it.
+/// A thread-safe set of the coverage points reached.
 #[derive(Debug, Default)]
 pub struct Coverage(AtomicU64);
 
 impl Coverage {
     pub(super) fn record(&self, point: CoveragePoint) {
         let bit = 1 << point as u8;
-        // Mostly set already: a read is cheaper.
+        // The bit is usually set already, and a load is cheaper than a write.
         if self.0.load(Ordering::Relaxed) & bit == 0 {
             self.0.fetch_or(bit, Ordering::Relaxed);
         }
     }
 
-    /// Whether it was seen.
     #[must_use]
     pub fn contains(&self, point: CoveragePoint) -> bool {
         self.0.load(Ordering::Relaxed) & (1 << point as u8) != 0

@@ -1,4 +1,4 @@
-//! Cycles of waits, searched for by brute force over what readers see.
+//! Brute-force deadlock detection over the state machine's public views.
 
 use leasehold_state_machine::{Deadlock, Mode};
 
@@ -14,12 +14,12 @@ use super::scenario::{LOCK_NAMES, Scenario};
 use super::state::State;
 use super::view::MachineView;
 
-/// A task of a client, which waits or is waited for.
+/// A client index and a task index.
 type TaskId = (u8, u8);
-/// A task that waits for another one, and the lock.
+/// The waiting task, the task it waits for, and the lock.
 type WaitEdge = (TaskId, TaskId, usize);
 
-/// All tasks that wait for others.
+/// Returns the edges of the wait-for graph.
 pub(super) fn wait_edges(state: &State, view: &MachineView) -> Vec<WaitEdge> {
     let node = |key: RequestKey| plan_position_of(state, key).map(|(task, _)| (key.0, task));
     let mut edges = Vec::new();
@@ -38,12 +38,12 @@ pub(super) fn wait_edges(state: &State, view: &MachineView) -> Vec<WaitEdge> {
     edges
 }
 
-/// A task that waits for itself.
+/// Returns a task that is part of a cycle, if any.
 pub(super) fn find_cycle(edges: &[WaitEdge]) -> Option<TaskId> {
     edges.iter().map(|(from, _, _)| *from).find(|node| is_reachable(edges, *node, *node))
 }
 
-/// Whether a way of at least one edge leads there.
+/// Returns whether there is a path of at least one edge from `from` to `to`.
 fn is_reachable(edges: &[WaitEdge], from: TaskId, to: TaskId) -> bool {
     let mut visited = vec![from];
     let mut next_index = 0;
@@ -61,8 +61,8 @@ fn is_reachable(edges: &[WaitEdge], from: TaskId, to: TaskId) -> bool {
     false
 }
 
-/// An acquire was answered as a deadlock, for the first time. The machine before it shows whether it would have closed
-/// a cycle, and whether the cycle of the answer is one.
+/// Verifies a newly reported deadlock against the previous state: the request must close a cycle, and the reported
+/// cycle must exist.
 pub(super) fn check_reported_deadlock(
     run: &CheckRun,
     state: &mut State,
@@ -73,7 +73,7 @@ pub(super) fn check_reported_deadlock(
     let Delivery { message, time_steps } = delivery;
     let MessageKind::Acquire { client, task, acquire_index, converted_token, .. } = message.kind else { return };
     let scenario = &run.scenario;
-    // Time moves before the entry's command runs.
+    // Time advances before the entry's command is applied.
     let advanced = before.after_entry(run, None, time_steps);
     let Ok((machine_state, _)) = &*advanced else { return };
     let view = &machine_state.view;
@@ -125,7 +125,7 @@ fn find_task(scenario: &Scenario, lease: u128, actor: &str) -> Option<TaskId> {
     Some((client, task as u8))
 }
 
-/// The waits that there would be if the request queued.
+/// Adds the edges that would exist if the request were queued.
 fn add_request_edges(
     state: &State,
     view: &MachineView,
@@ -144,7 +144,7 @@ fn add_request_edges(
         }
         for waiter in waiters.iter().filter(|waiter| !is_compatible(*mode, [waiter.mode])) {
             let Some(other) = node(waiter.request) else { continue };
-            // An upgrade goes ahead of all who wait, all others behind them.
+            // An upgrade goes ahead of all waiters; any other request goes behind them.
             edges.push(if converted_token.is_some() { (other, from, lock_index) } else { (from, other, lock_index) });
         }
     }

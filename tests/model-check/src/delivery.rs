@@ -1,4 +1,4 @@
-//! An entry is applied: a message arrives, or time passes.
+//! Applies a log entry, which delivers a message or advances time.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use super::run::CheckRun;
 use super::state::State;
 use super::{checks, events, outcomes};
 
-/// A message that arrives, in an entry that moves time by so many steps.
+/// A message and the number of time steps by which its entry advances log time.
 #[derive(Clone, Copy)]
 pub(super) struct Delivery<'a> {
     pub(super) message: &'a Message,
     pub(super) time_steps: u8,
 }
 
-/// Applies an entry that moves time by so many steps and carries this message, or nothing.
+/// Applies an entry that advances time by `time_steps` and optionally carries a message.
 pub(super) fn apply_entry(run: &CheckRun, state: &mut State, message: Option<&Message>, time_steps: u8) {
     let before = Arc::clone(&state.machine_state);
     let applied = before.after_entry(run, message, time_steps);

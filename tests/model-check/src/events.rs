@@ -1,4 +1,4 @@
-//! What the events of an entry tell: to the clients whose calls wait, and to the rules.
+//! Delivers an entry's events to waiting calls and records them for the invariant checks.
 
 use leasehold_state_machine::{Event, EventKind, GrantOutcome, LossReason};
 
@@ -12,7 +12,7 @@ use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::view::{MachineView, RequestStatus};
 
-/// Handles the events of one entry, in their order.
+/// Handles the events of one entry in order.
 pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineView, events: &[Event]) {
     let scenario = &run.scenario;
     let mut granted_waiter_count = 0;
@@ -83,9 +83,9 @@ pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineV
     record_crashed_client_expiry(run, state, before, events);
 }
 
-/// A call that waits hears of its grant from the log. If the request may have been sent more than once, its node
-/// answers only after its own send was applied. Before that, another node could still take the grant back. A try hears
-/// only the answer to its own send.
+/// A waiting call learns of its grant from the log. If the request may have been sent more than once, the node responds
+/// only after its own send has been applied, because until then another node could still undo the grant. A try-lock
+/// receives only the outcome of its own send.
 fn respond_to_waiting_calls(
     scenario: &Scenario,
     state: &mut State,
@@ -117,7 +117,7 @@ fn record_wait_deadline(scenario: &Scenario, state: &mut State, key: RequestKey)
     state.request_history_mut(key).wait_deadline = Some(until.min(scenario.steps_max));
 }
 
-/// Neither the wait that this grant ends nor the session that it hangs on is past its deadline.
+/// Checks that neither the granted wait nor its session is past its deadline.
 fn check_waiter_not_expired(state: &mut State, key: RequestKey, granted: &GrantOutcome) {
     let wait_deadline = state.request_history_mut(key).wait_deadline.take();
     let session_deadline = state.ghost.session_deadlines.get(&key.0).copied().filter(|_| granted.lease.is_session());
@@ -129,7 +129,7 @@ fn check_waiter_not_expired(state: &mut State, key: RequestKey, granted: &GrantO
     }
 }
 
-/// A grant that was undone by a cancel makes room for one of a later attempt.
+/// Marks grants that were undone by a cancel, after which a later attempt may be granted.
 fn record_cancelled_grants(state: &mut State) {
     let cancelled_grant = |(key, history): (&RequestKey, &RequestHistory)| {
         let status = state.machine_state.view.request_status(*key);
@@ -152,14 +152,14 @@ fn record_crashed_client_expiry(run: &CheckRun, state: &State, before: &MachineV
     }
 }
 
-/// The request whose grant has this token.
+/// Returns the request that was granted this token.
 pub(super) fn request_of_token(view: &MachineView, token: u64) -> Option<RequestKey> {
     let owns =
         |status: &RequestStatus| matches!(status, RequestStatus::Granted { tokens, .. } if tokens.contains(&token));
     view.requests.iter().find(|(_, status)| owns(status)).map(|(key, _)| *key)
 }
 
-/// Which task and ask of its client a request is.
+/// Returns the task index and acquire index of a request.
 pub(super) fn plan_position_of(state: &State, key: RequestKey) -> Option<(u8, u8)> {
     state.sent_messages.iter().find_map(|message| match message.kind {
         MessageKind::Acquire { client, task, acquire_index, counter, .. } if (client, counter) == key => {
@@ -239,7 +239,7 @@ fn record_loss(
     let Some((key, (task, acquire_index))) = request.and_then(|key| Some((key, plan_position_of(state, key)?))) else {
         return;
     };
-    // A convert keeps the lock-delay of what it converts.
+    // A conversion keeps the lock delay of the original grant.
     let acquire_index =
         if scenario.acquire_plan(key.0, task, acquire_index).lease == LeasePlan::Convert { 0 } else { acquire_index };
     let delay = scenario.acquire_plan(key.0, task, acquire_index).lock_delay;
@@ -250,14 +250,14 @@ fn record_loss(
     }
 }
 
-/// What a granted call is answered.
+/// Builds the response for a granted call.
 pub(super) fn grant_response(scenario: &Scenario, state: &State, key: RequestKey, granted: &GrantOutcome) -> Response {
     let grants = granted.grants.iter().map(|grant| (lock_index(&grant.name), grant.mode, grant.token.0)).collect();
     let phase =
         state.clients[usize::from(key.0)].tasks.iter().find(|task| task.counter == key.1).map(|task| &task.phase);
     let is_session_lease = granted.lease == session_id(key.0);
     let local_deadline = match phase {
-        // Even of an earlier call it is so: all that is left is left from now on.
+        // This is also safe for an earlier call, because `left_ms` is measured from the current log time.
         Some(AcquirePhase::InFlight { last, .. }) if !granted.confirm && !is_session_lease => {
             state.last_valid_step(scenario, last.sent_at, granted.left_ms)
         }
@@ -266,7 +266,7 @@ pub(super) fn grant_response(scenario: &Scenario, state: &State, key: RequestKey
     Response::Granted { lease: granted.lease.0, grants, local_deadline, forced_releases: granted.forced }
 }
 
-/// Puts an answer to some calls on its way. A call is answered once, and only those that the client listens to matter.
+/// Queues a response for the selected calls. Only open calls without a response receive it.
 pub(super) fn respond_to_calls(
     state: &mut State,
     (client, counter): RequestKey,

@@ -1,4 +1,4 @@
-//! What of a machine decides how it goes on.
+//! Fingerprints the parts of the state that affect future behavior.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -7,7 +7,7 @@ use leasehold_state_machine::{HEADER_KEY, LeaseId, LossReason, codec};
 use super::machine_state::{EPOCH_MS, log_time};
 use super::scenario::Scenario;
 
-/// A hash of 128 bits.
+/// A 128-bit hash built from two 64-bit hashers.
 #[derive(Default)]
 pub(super) struct Hasher128(DefaultHasher, DefaultHasher);
 
@@ -23,19 +23,19 @@ impl Hasher128 {
 }
 
 const LEASE_TAG: u8 = 2;
-/// Tag bytes of the rows that say how locks and leases were lost.
+/// Key tags of the rows that record how grants and leases ended.
 const LOSS_TAG: u8 = 7;
 const LEASE_END_TAG: u8 = 8;
 const RELEASED_TOKENS_TAG: u8 = 12;
 
-/// Hash of all that decides how the machine goes on within the world, and of nothing else, so that more states are
-/// equal:
+/// Hashes only what affects future behavior within the scenario, so that more states compare equal:
 ///
-/// - Of the header it contains log time. The other counters only name what is new.
-/// - It leaves out why locks and leases were lost, which is only told, except that an ended session stays ended.
-/// - It leaves out how often a lease was renewed, except whether it was. This decides only about exact renewals, and
-///   nobody here sends any.
-/// - All points of log time that have passed are equal, and so are those beyond the end of the world.
+/// - From the header, only log time is included. The other counters only allocate new IDs.
+/// - The reasons why grants and leases ended are omitted, because they are only reported. Ended leases are still
+///   included, because an ended session cannot be reopened.
+/// - Renewal counts are reduced to whether the lease was renewed. They matter only for exact renewals, which the model
+///   never sends.
+/// - All log times in the past are treated as equal, as are all times after the end of the scenario.
 pub(super) fn fingerprint(scenario: &Scenario, rows: &[(Vec<u8>, Vec<u8>)], step: u8) -> u128 {
     let mut hash = Hasher128::default();
     hash.update(&step);
@@ -50,7 +50,7 @@ pub(super) fn fingerprint(scenario: &Scenario, rows: &[(Vec<u8>, Vec<u8>)], step
     hash.finish()
 }
 
-/// The leases whose ends share a row.
+/// Returns the lease IDs in a row of lease end records.
 fn decode_ended_leases(row: &[u8]) -> Vec<LeaseId> {
     let ends: Vec<(LeaseId, (u64, LossReason))> = codec::decode(row).expect("a row of ends, as the machine writes it");
     let mut leases: Vec<LeaseId> = ends.into_iter().map(|(lease, _)| lease).collect();
@@ -58,9 +58,9 @@ fn decode_ended_leases(row: &[u8]) -> Vec<LeaseId> {
     leases
 }
 
-/// An encoded lease that was renewed once if it was renewed more often.
+/// Re-encodes a lease row with its renewal count capped at one.
 fn cap_renewal_count(row: &[u8]) -> Vec<u8> {
-    /// Namespace, time to live, deadline, contact, how many grants were ended by force, and the session.
+    /// Namespace, TTL, deadline, renewal state, force-release count and session.
     type LeaseRow = (String, u64, u64, u32, u32, Option<(String, String, u64, u64)>);
     const RENEWED_ONCE: u32 = 2;
     let mut lease: LeaseRow = codec::decode(row).expect("a lease, as the machine writes it");
@@ -68,8 +68,8 @@ fn cap_renewal_count(row: &[u8]) -> Vec<u8> {
     codec::encode(&lease)
 }
 
-/// An encoded row in which the points of log time that decide nothing are zero. A u64 of that size is encoded as one
-/// byte that says so, and four more, little endian.
+/// Returns the row with all irrelevant log times set to zero. A u64 of this magnitude is encoded as a marker byte
+/// followed by four little-endian bytes.
 fn zero_irrelevant_times(scenario: &Scenario, row: &[u8], step: u8) -> Vec<u8> {
     const U32_VARINT_MARKER: u8 = 252;
     const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -78,7 +78,7 @@ fn zero_irrelevant_times(scenario: &Scenario, row: &[u8], step: u8) -> Vec<u8> {
     for offset in 0..row.len().saturating_sub(4) {
         let &[U32_VARINT_MARKER, a, b, c, d] = &row[offset..offset + 5] else { continue };
         let time = u64::from(u32::from_le_bytes([a, b, c, d]));
-        // Where due items are left for later entries, it matters in which order they are due.
+        // When expiries can be deferred, the order of past deadlines matters.
         let is_past = (EPOCH_MS..now).contains(&time) && !scenario.defers_expiries();
         if is_past || (end + 1..EPOCH_MS + DAY_MS).contains(&time) {
             row[offset + 1..offset + 5].fill(0);
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::run::CheckRun;
 
-    /// One who holds under a session, and one who was refused.
+    /// One client holds the lock in a session, and another is denied.
     fn test_run() -> CheckRun {
         let holder = ClientPlan::with_session(3, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 0)]);
         let denied = ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 0)]);
@@ -120,7 +120,7 @@ mod tests {
         Message { sent_at: 0, kind }
     }
 
-    /// The machine after these messages, each at its step.
+    /// Returns the state machine after applying each message at its step.
     fn machine_after(run: &CheckRun, messages: &[(u8, Message)]) -> StateMachine {
         let mut machine = initial_state(run).to_machine(&run.scenario);
         for (step, message) in messages {
@@ -139,7 +139,7 @@ mod tests {
         machine.rows().iter().map(|(key, _)| key[0]).collect()
     }
 
-    /// The tag bytes are those of the rows that they are taken for.
+    /// Checks that the tag constants match the state machine's row keys.
     #[test]
     fn excluded_tags_match_loss_and_lease_end_rows() {
         let run = test_run();
@@ -155,7 +155,8 @@ mod tests {
         assert_eq!(decode_ended_leases(ends), [session_id(0)]);
     }
 
-    /// A tombstone that is remembered for longer makes no difference before the end of the world; a deadline does.
+    /// Extending a tombstone beyond the end of the scenario does not change the fingerprint, but moving a lease
+    /// deadline does.
     #[test]
     fn fingerprint_ignores_times_beyond_end_of_scenario() {
         let run = test_run();

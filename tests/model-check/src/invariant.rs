@@ -1,55 +1,50 @@
-//! What must hold, by name.
+//! The invariants that the model check verifies.
 
-/// A broken rule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Violation {
-    /// Which.
     pub invariant: Invariant,
-    /// What is wrong.
     pub message: String,
 }
 
-/// What must hold in every state, or of every step.
+/// A property that must hold in every state or for every transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Invariant {
-    /// The holders of a lock are compatible.
     HoldersAreCompatible,
-    /// What a client may count on is so.
+    /// A client really holds every grant that it relies on.
     AssumedGrantsAreHeld,
-    /// No two clients count on what is not compatible.
+    /// No two clients rely on conflicting grants.
     AssumedGrantsAreCompatible,
-    /// What a client was told as granted, or waits for, is not taken back by a node on its own.
+    /// A node never cancels, on its own, a grant that was reported to the client or a wait that another call shares.
     AbandonSparesOtherCalls,
-    /// Every token is greater than all before it.
+    /// Every token is greater than all earlier ones.
     TokensIncrease,
-    /// Nobody waits where nothing is in the way.
+    /// No request stays queued unless something blocks it.
     UnblockedWaitersAreGranted,
-    /// Nobody is granted a lock past somebody who waits for it and is in the way.
+    /// No request is granted ahead of an earlier conflicting waiter.
     QueueOrderIsPreserved,
-    /// No grant ends a wait whose deadline has passed, and none hangs on a session whose deadline has.
+    /// No waiter is granted after its wait or its session has expired.
     ExpiredWaitersAreNotGranted,
-    /// Holders and waiters hang on leases that are alive, nothing that is due is left, and no session comes back.
+    /// Holders and waiters have live leases, no overdue item remains, and no ended session is reopened.
     NothingOutlivesItsLease,
-    /// An attempt whose sender was told "no" holds and awaits nothing later.
+    /// An attempt that was reported as unsuccessful never holds or waits for a lock later.
     RejectionIsFinal,
-    /// One effect per request id.
+    /// A request ID takes effect at most once.
     OneEffectPerRequest,
-    /// A deadlock is answered only where waits close a cycle.
+    /// A deadlock is reported only if the request would close a cycle.
     NoFalseDeadlocks,
-    /// No cycle of waits stands.
+    /// The wait-for graph has no cycle.
     NoUndetectedDeadlocks,
-    /// With nothing but time, everything is freed and forgotten.
+    /// Without further messages, all locks are eventually freed and all request records removed.
     EverythingEventuallyExpires,
-    /// A lock that was lost by expiry or force is not granted before its lock-delay is over.
+    /// After an expiry or a force-release, a lock is not granted until its lock delay has passed.
     LockDelaysAreEnforced,
-    /// What an honest client sends is never called malformed, misused or answered before.
+    /// A command from a correct client is never rejected as invalid, as a misuse, or as below the low-water mark.
     ValidCommandsAreAccepted,
-    /// The machine does not panic, and its rows make it again.
+    /// The state machine does not panic and can be restored from its rows.
     StateMachineDoesNotPanic,
 }
 
 impl Invariant {
-    /// Its name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

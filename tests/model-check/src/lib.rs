@@ -1,20 +1,20 @@
-//! An exhaustive check of small worlds over the real lock table.
+//! An exhaustive model check of small scenarios against the real state machine.
 //!
 //! A [`Scenario`] has up to three clients and two locks. A state consists of the rows of a real
-//! [`leasehold_state_machine::StateMachine`], what the clients know, and all messages that were ever sent. Each message
-//! may arrive at any time, in any order, any number of times, or never. Clients may stop, calls may break, and time
-//! moves in steps. [`check`] visits every state that can be reached, and compares it with the rules of [`Rule`]. They
-//! share no code with the machine.
+//! [`leasehold_state_machine::StateMachine`], the clients' local state, and all messages ever sent. Each message may be
+//! delivered at any time, in any order, any number of times, or never. Clients may crash, calls may be aborted, and
+//! time advances in steps. [`check`] visits every reachable state and checks each [`Invariant`]. The checks share no
+//! code with the state machine.
 //!
-//! Clients are as honest as the contract asks. A client counts a lease from its send, and listens only to its last
-//! call. When it is told of losses by force, it looks up which grants it still has. It does not use an id again that it
-//! has not sent for longer than a call may take.
+//! Clients follow the protocol. A client measures a lease from when it sent the request, and by default uses only the
+//! response to its latest call. When a force-release is reported, it looks up which grants it still holds. It never
+//! retries a request ID that has been idle for longer than the maximum call duration.
 //!
-//! States that differ only in unknown names count as one. Which of them is met first depends on the threads. So the
-//! numbers of two runs can differ by a few in ten thousand.
+//! States that differ only in unobservable IDs count as one. Which of them is visited first depends on thread
+//! scheduling, so state counts can differ between runs by a few in ten thousand.
 //!
-//! `cargo run --release -p leasehold-model-check --bin model-check` checks all worlds, and `cargo test -p
-//! leasehold-model-check --test worlds` the smaller ones.
+//! `cargo run --release -p leasehold-model-check --bin model-check` checks all scenarios, and `cargo test -p
+//! leasehold-model-check --test worlds` checks the smaller ones.
 
 mod action;
 mod checker;

@@ -1,4 +1,4 @@
-//! With nothing but time, everything is freed, and then forgotten.
+//! Liveness check: without further messages, all locks are eventually freed and all request records removed.
 
 use leasehold_state_machine::{Command, LogTime, Operation, REQUEST_RETENTION_MS};
 
@@ -7,14 +7,15 @@ use super::scenario::{LeasePlan, Scenario};
 use super::seeded::SeededBug;
 use super::view::read_view;
 
-/// Lets time pass in a copy of the machine, deadline by deadline, with nothing arriving. What is wrong, or None.
+/// Advances a copy of the state machine from deadline to deadline without delivering messages. Returns a description of
+/// the violation, if any.
 pub(super) fn find_violation(scenario: &Scenario, machine_state: &MachineState) -> Option<String> {
     let mut machine = machine_state.to_machine(scenario);
     let start = machine.now();
     let bound = start.plus_ms(drain_time_bound_ms(scenario));
     let mut entries = 0;
     while let Some(earliest) = machine.earliest_deadline() {
-        // A tombstone's turn comes last: until then leases and waits run out one after the other.
+        // Expire leases and waits one deadline at a time. Once only tombstones remain, skip ahead.
         let idle = read_view(scenario, &machine).is_idle();
         let at = if idle { machine.now().max(earliest).plus_ms(REQUEST_RETENTION_MS) } else { earliest.plus_ms(1) };
         if !idle && at > bound {
@@ -35,8 +36,8 @@ fn tick(machine: &mut leasehold_state_machine::StateMachine, at: LogTime) {
     apply(machine, at, vec![Command { principal: None, not_after: None, operation: Operation::Tick }]);
 }
 
-/// The longest for which anything can be held or awaited once nothing arrives: each request in its turn holds for its
-/// lease and its lock-delay, or waits until its deadline.
+/// Returns an upper bound on how long locks can stay held or contended without messages: each request in turn holds its
+/// lock for its TTL and lock delay, or waits until its deadline.
 fn drain_time_bound_ms(scenario: &Scenario) -> u64 {
     let sessions = scenario.clients.iter().filter_map(|client| client.session).map(|session| session.ttl);
     let plans = scenario.clients.iter().flat_map(|client| &client.tasks).flat_map(|task| &task.acquires);

@@ -1,7 +1,7 @@
-//! The real machine as a part of a state: its rows, and a picture of what they say.
+//! The real state machine's part of a model state: its rows and a view of them.
 //!
-//! A state keeps the rows, and every step builds the machine from them, applies one entry and takes the rows again. So
-//! every reachable state is also written and restored once, as a snapshot would.
+//! Each transition rebuilds the state machine from the rows, applies one entry, and extracts the rows again. Every
+//! reachable state is therefore also serialized and restored, as it would be by a snapshot.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -21,43 +21,40 @@ use super::scenario::Scenario;
 use super::seeded::SeededBug;
 use super::view::{MachineView, read_view};
 
-/// The namespace of all locks.
 pub(super) const NAMESPACE: &str = "model";
-/// Log time of the first step. So great that its encoded form is recognised in the bytes of a row.
+/// Log time at step 0. It is large enough for encoded times to be recognizable in the bytes of a row.
 pub(super) const EPOCH_MS: u64 = 0x5a5b_0000;
 const COUNTER_START: u64 = 1_000;
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 
-/// Log time at a step.
 pub(super) fn log_time(scenario: &Scenario, step: u8) -> LogTime {
     LogTime(EPOCH_MS + scenario.steps_to_ms(step))
 }
 
-/// The rows of a machine, with what was read from it.
+/// The rows of a state machine, with data derived from them.
 #[derive(Debug)]
 pub(super) struct MachineState {
     rows: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The step that log time is at.
+    /// Current log time, in steps.
     step: u8,
-    /// The last token and the last lease that were made.
+    /// The most recently issued token and lease ID.
     last_issued_ids: (u64, u128),
-    /// Hash of all rows, of the step, and of the last token and lease. The header is left out, because it contains the
-    /// number of the last entry. Its other counters are greater than those of all rows, and are known to nothing else.
+    /// Hash of the rows, the step, and the last issued IDs. The header is excluded because it contains the index of the
+    /// last entry. Its other counters are unobservable, apart from being greater than the values in all rows.
     pub(super) exact_hash: u128,
-    /// Hash of what decides how it goes on.
+    /// Hash of only the parts that affect future behavior.
     fingerprint: u128,
-    /// What readers see.
     pub(super) view: MachineView,
-    /// What entries were found to do to it.
+    /// Cached results of applying entries to this state.
     after_entry: Mutex<TransitionCache>,
-    /// What was found to be left of it after a long time with nothing arriving.
+    /// Cached result of the liveness check.
     liveness_violation: OnceLock<Option<String>>,
 }
 
-/// By the message of an entry, and by the steps of time that it brings.
+/// Keyed by the entry's message and the number of steps by which it advances time.
 type TransitionCache = HashMap<(Option<Message>, u8), Arc<ApplyResult>>;
 
-/// What one entry does to a machine; an error is the text of a panic.
+/// The next state and the entry's effects, or a panic message.
 pub(super) type ApplyResult = Result<(Arc<MachineState>, Effects), String>;
 
 impl PartialEq for MachineState {
@@ -72,12 +69,11 @@ impl Hash for MachineState {
     }
 }
 
-/// Founds the world.
 pub(super) fn initial_state(run: &CheckRun) -> Arc<MachineState> {
     run.intern(MachineState::from_machine(&run.scenario, bootstrapped_machine(&run.scenario), 0, (0, 0)))
 }
 
-/// A machine in which the sessions that are open from the start were opened in the first entry.
+/// Bootstraps a state machine and opens the initially open sessions in the same entry.
 fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
     let mut machine = StateMachine::new().with_bounds(scenario.bounds);
     let bootstrap = Operation::Found(BootstrapCluster {
@@ -95,21 +91,19 @@ fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
     machine
 }
 
-/// Applies one entry to a machine.
 pub(super) fn apply(machine: &mut StateMachine, at: LogTime, commands: Vec<Command>) -> Effects {
     let index = machine.applied().map_or(1, |entry| entry.index + 1);
     machine.apply(EntryId { leader: LEADER, index }, &Batch { at, stamped_by: LEADER, commands })
 }
 
 impl MachineState {
-    /// The machine that these rows are.
     pub(super) fn to_machine(&self, scenario: &Scenario) -> StateMachine {
         StateMachine::from_rows(self.rows.iter().cloned())
             .expect("its own rows make a machine")
             .with_bounds(scenario.bounds)
     }
 
-    /// See [`liveness::stuck`].
+    /// Returns the cached result of [`liveness::find_violation`].
     pub(super) fn liveness_violation(&self, scenario: &Scenario) -> Option<&str> {
         let compute = || match catch_unwind(AssertUnwindSafe(|| liveness::find_violation(scenario, self))) {
             Ok(stuck) => stuck,
@@ -118,7 +112,7 @@ impl MachineState {
         self.liveness_violation.get_or_init(compute).as_deref()
     }
 
-    /// What an entry does that moves time by so many steps and carries this message, or nothing.
+    /// Returns the cached result of an entry that advances time by `steps` and optionally carries a message.
     pub(super) fn after_entry(&self, run: &CheckRun, message: Option<&Message>, steps: u8) -> Arc<ApplyResult> {
         let key = (message.cloned(), steps);
         if let Some(cached) = lock_ignoring_poison(&self.after_entry).get(&key) {

@@ -1,5 +1,5 @@
-//! What clients and nodes have sent. A message that was sent once may arrive at any later time, any number of times, in
-//! any order, or never: the network is the set of all that was ever sent.
+//! Messages sent by clients and nodes. The network is the set of all messages ever sent, each of which may be delivered
+//! at any later time, any number of times, in any order, or never.
 
 use std::collections::BTreeSet;
 
@@ -15,19 +15,17 @@ use super::scenario::{LOCK_NAMES, LeasePlan, LockIndex, Scenario};
 use super::seeded::SeededBug;
 use super::view::MachineView;
 
-/// Client and counter of a request id.
+/// The client index and counter of a request ID.
 pub(super) type RequestKey = (u8, u8);
 
-/// One command, as it was sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Message {
-    /// The step in which it was sent, where that matters: it bounds the time at which it may still be applied.
+    /// The step at which the message was sent, which limits how late it can be applied. 0 in scenarios where that does
+    /// not matter.
     pub(super) sent_at: u8,
-    /// What it says.
     pub(super) kind: MessageKind,
 }
 
-/// See [`Message::kind`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum MessageKind {
     OpenSession {
@@ -46,14 +44,14 @@ pub(super) enum MessageKind {
         lowest_unanswered: u8,
         converted_token: Option<u64>,
     },
-    /// What a client asks for.
+    /// A cancel sent by the client.
     Cancel {
         client: u8,
         task: u8,
         counter: u8,
         attempt: u8,
     },
-    /// What a node does on its own when a call of its has broken off and its outcome is known.
+    /// A cancel sent by a node for an aborted call whose outcome it has seen.
     Abandon {
         client: u8,
         counter: u8,
@@ -75,22 +73,18 @@ pub(super) enum MessageKind {
     },
 }
 
-/// The id of a client's session.
 pub(super) fn session_id(client: u8) -> LeaseId {
     LeaseId((u128::from(client) + 1) << 64)
 }
 
-/// The request id of a key.
 pub(super) fn request_id((client, counter): RequestKey) -> RequestId {
     RequestId { client: u64::from(client) + 1, counter: u64::from(counter) }
 }
 
-/// The key of a request id.
 pub(super) fn request_key(id: RequestId) -> RequestKey {
     ((id.client - 1) as u8, id.counter as u8)
 }
 
-/// The last call of a request that was sent.
 pub(super) fn last_sent_call(sent: &BTreeSet<Message>, request: RequestKey) -> CallId {
     let calls = sent.iter().filter_map(|message| match message.kind {
         MessageKind::Acquire { client, counter, call, .. } if (client, counter) == request => Some(call),
@@ -100,8 +94,7 @@ pub(super) fn last_sent_call(sent: &BTreeSet<Message>, request: RequestKey) -> C
 }
 
 impl Message {
-    /// The command that a node makes of it. `picture` shows the holders of a lock at its arrival, for a mistake that
-    /// can be planted.
+    /// Builds the command that a node would propose. `view` provides the current holders, which one seeded bug needs.
     pub(super) fn to_command(&self, scenario: &Scenario, view: &MachineView) -> Command {
         let operation = match &self.kind {
             MessageKind::OpenSession { client } => open_session_operation(scenario, *client),
@@ -145,7 +138,7 @@ impl Message {
         Command { principal: None, not_after: self.not_after(scenario), operation }
     }
 
-    /// Calls end within the time for which requests are remembered; a cancel works at any time.
+    /// Calls expire within the retention period of request records. Cancels have no deadline.
     fn not_after(&self, scenario: &Scenario) -> Option<LogTime> {
         let is_cancel = matches!(self.kind, MessageKind::Cancel { .. } | MessageKind::Abandon { .. });
         let has_no_deadline = is_cancel || scenario.seeded_bug == Some(SeededBug::OmitsCallDeadline);
@@ -196,7 +189,6 @@ impl Message {
     }
 }
 
-/// The command that opens a client's session.
 pub(super) fn open_session_operation(scenario: &Scenario, client: u8) -> Operation {
     let ttl = scenario.clients[usize::from(client)].session.map_or(1, |session| session.ttl);
     Operation::OpenSession(OpenSession {

@@ -1,8 +1,7 @@
-//! Which modes may hold a lock together, said once more and without the machine's own words.
+//! Mode compatibility, implemented independently of the state machine.
 
 use leasehold_state_machine::Mode;
 
-/// Whether one may hold in `mode` beside these.
 pub(super) fn is_compatible(mode: Mode, others: impl IntoIterator<Item = Mode>) -> bool {
     let mut others = others.into_iter();
     match mode {
@@ -18,7 +17,7 @@ pub(super) fn is_compatible(mode: Mode, others: impl IntoIterator<Item = Mode>) 
     }
 }
 
-/// Whether `held` allows all that `used` does.
+/// Returns whether `held` permits everything that `used` does.
 pub(super) fn is_at_least_as_strong(held: Mode, used: Mode) -> bool {
     held == used || held == Mode::Exclusive
 }

@@ -1,4 +1,4 @@
-//! What the outcome of a command tells its sender and the rules.
+//! Delivers command outcomes to clients and records them for the invariant checks.
 
 use leasehold_state_machine::{CancelOutcome, LEVEL_RESEND_TRACKING, Outcome, Rejection, RenewOutcome};
 
@@ -16,7 +16,7 @@ use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::transition::task_mut;
 
-/// Handles the outcome of a message that arrived. `old`: the machine before.
+/// Handles the outcome of a delivered message. `before` is the machine state before the entry.
 pub(super) fn handle_outcome(
     run: &CheckRun,
     state: &mut State,
@@ -132,7 +132,7 @@ fn handle_acquire_rejection(run: &CheckRun, state: &mut State, key: RequestKey, 
     respond_to_calls(state, key, |candidate| candidate == call, &Response::NotGranted { grant_lost });
 }
 
-/// Whether a task of the client waits for an answer to this attempt, and has sent no later one.
+/// Returns whether a task is awaiting the response to this attempt and has not sent a later one.
 fn is_current_attempt(state: &State, (client, counter): RequestKey, attempt_number: u32) -> bool {
     let is_awaiting = |phase: &AcquirePhase| match phase {
         AcquirePhase::InFlight { last, .. } => {
@@ -152,8 +152,8 @@ fn record_applied_attempt(state: &mut State, key: RequestKey, attempt: u32) {
     }
 }
 
-/// Notes what the node of a call knows of its outcome. Below [`LEVEL_RESEND_TRACKING`] the node gives up no grant, because
-/// another call may have told of it.
+/// Records that the call's node would abandon the request if the call were aborted. Below [`LEVEL_RESEND_TRACKING`],
+/// nodes never abandon a grant, because another call may have reported it.
 fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestKey, call: CallId, outcome: &Outcome) {
     let is_abandonable = match outcome {
         Outcome::Queued(_) => true,
@@ -222,7 +222,7 @@ fn handle_acquire_outcome(
     respond_to_calls(state, key, |candidate| candidate == call, &response);
 }
 
-/// Notes the effect of a cancel, whether a client or a node has sent it.
+/// Records the effect of a cancel sent by a client or a node.
 fn record_cancel_outcome(run: &CheckRun, state: &mut State, key: RequestKey, attempt: u32, cancelled: &CancelOutcome) {
     run.coverage.record(match cancelled {
         CancelOutcome::LeftQueue => CoveragePoint::CancelLeftQueue,
@@ -239,7 +239,7 @@ fn record_cancel_outcome(run: &CheckRun, state: &mut State, key: RequestKey, att
     }
 }
 
-/// Tells the client the answer to its cancel.
+/// Delivers the response to a client's cancel.
 fn handle_cancel_response(
     run: &CheckRun,
     state: &mut State,
@@ -273,7 +273,7 @@ fn handle_cancel_response(
         }
         CancelOutcome::LeftQueue | CancelOutcome::UndidGrant | CancelOutcome::NotFound => {}
     }
-    // A client that gave up asks under a new id the next time.
+    // After a cancel, the client uses a new request ID.
     task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: u8::MAX, granted: false };
 }
 

@@ -1,4 +1,4 @@
-//! One search of a world: the world, what was seen in it, and the machines that were reached.
+//! Data shared during the search of one scenario: the scenario, its coverage, and a cache of machine states.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,7 +9,6 @@ use super::scenario::Scenario;
 
 const SHARD_COUNT: usize = 64;
 
-/// What every step of a search needs.
 #[derive(Debug)]
 pub(super) struct CheckRun {
     pub(super) scenario: Scenario,
@@ -22,14 +21,14 @@ impl CheckRun {
         Self { scenario, coverage: Coverage::default(), state_cache: MachineStateCache::default() }
     }
 
-    /// These tables, or equal ones that are known already. Many states differ only in their clients, so the effect of
-    /// an entry on their machine is computed once.
+    /// Returns a shared instance of this machine state. Many model states differ only in their clients, so sharing lets
+    /// the effect of an entry be computed once.
     pub(super) fn intern(&self, machine_state: MachineState) -> Arc<MachineState> {
         self.state_cache.intern(machine_state)
     }
 }
 
-/// Tables that some state has, by their identity.
+/// Weak references to the machine states in use, keyed by exact hash.
 #[derive(Debug)]
 struct MachineStateCache([Mutex<CacheShard>; SHARD_COUNT]);
 
@@ -61,7 +60,7 @@ impl MachineStateCache {
     }
 }
 
-/// A panic elsewhere leaves these maps whole.
+/// Ignoring poison is safe because a panic cannot leave these maps inconsistent.
 pub(super) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

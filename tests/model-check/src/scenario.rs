@@ -1,60 +1,53 @@
-//! A world: who asks for what, what may go wrong, and how far time goes.
+//! Scenario definitions: what clients request, which faults can occur, and how far time advances.
 
 use leasehold_state_machine::{Bounds, LEVEL_RESEND_TRACKING, Limits, Mode, REQUEST_RETENTION_MS};
 
 use super::coverage::CoveragePoint;
 use super::seeded::SeededBug;
 
-/// Number of a lock in [`LOCKS`].
+/// An index into [`LOCK_NAMES`].
 pub type LockIndex = u8;
-/// Names of the locks.
 pub const LOCK_NAMES: [&str; 2] = ["a", "b"];
-/// The first lock.
 pub const LOCK_A: LockIndex = 0;
-/// The second lock.
 pub const LOCK_B: LockIndex = 1;
-/// One of the modes that need no numbers.
 pub const EXCLUSIVE: Mode = Mode::Exclusive;
-/// See [`EXCLUSIVE`].
 pub const SHARED: Mode = Mode::Shared;
 
-/// `permits` of two.
+/// Returns a mode that requests `permits` out of a limit of two.
 #[must_use]
 pub fn permits(permits: u32) -> Mode {
     Mode::Permits { permits, limit: 2 }
 }
 
-/// A bounded world. All times are in steps of log time.
+/// A bounded scenario. All times are in steps of log time.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// Names it in reports and on the command line.
+    /// Identifies the scenario in reports and on the command line.
     pub name: &'static str,
-    /// Who takes part.
     pub clients: Vec<ClientPlan>,
-    /// How many steps time takes in all.
+    /// Total number of steps by which time can advance.
     pub steps_max: u8,
-    /// Milliseconds of log time in one step.
+    /// Milliseconds of log time per step.
     pub step_ms: u64,
-    /// Whether an entry with a command may also move time by a step. If no bound on expiries is reached, that is the
-    /// same as a tick before it.
+    /// Whether an entry with a command may also advance time by a step. Unless the expiry budget is exhausted, that is
+    /// equivalent to a preceding tick.
     pub commands_advance_time: bool,
-    /// Capacities of the machine's tables.
+    /// Capacity bounds of the state machine.
     pub bounds: Bounds,
-    /// The format level of the nodes and of the machine. The default is the one below [`LEVEL_RESEND_TRACKING`]. That level
-    /// only adds a note of second sends, which makes up to four times as many states.
+    /// The format level of the nodes and the state machine. Defaults to one below [`LEVEL_RESEND_TRACKING`], which only
+    /// adds resend tracking but produces up to four times as many states.
     pub level: u32,
-    /// Limits of the namespace.
     pub limits: Limits,
-    /// Whether clients tell their lowest unanswered counter.
+    /// Whether clients send their lowest unanswered counter.
     pub sends_low_water_mark: bool,
-    /// A mistake in the environment of the machine, which the rules must find.
+    /// A bug injected outside the state machine, which the checks must detect.
     pub seeded_bug: Option<SeededBug>,
-    /// What must happen somewhere in the world: otherwise it does not show what it is there for.
+    /// Coverage points that the search must reach for the scenario to serve its purpose.
     pub required_coverage: Vec<CoveragePoint>,
 }
 
 impl Scenario {
-    /// Ten milliseconds a step: nothing that is remembered of requests is forgotten within the world.
+    /// Creates a scenario with 10 ms steps, so that no request record expires within it.
     #[must_use]
     pub fn new(name: &'static str, steps_max: u8, clients: Vec<ClientPlan>) -> Self {
         Self {
@@ -72,28 +65,25 @@ impl Scenario {
         }
     }
 
-    /// What it must show.
     #[must_use]
     pub fn must_cover(mut self, points: &[CoveragePoint]) -> Self {
         self.required_coverage.extend_from_slice(points);
         self
     }
 
-    /// See [`Self::level`].
     #[must_use]
     pub fn at_level(mut self, level: u32) -> Self {
         self.level = level;
         self
     }
 
-    /// Clients tell their lowest unanswered counter.
     #[must_use]
     pub fn with_low_water_marks(mut self) -> Self {
         self.sends_low_water_mark = true;
         self
     }
 
-    /// Steps so long that three of them are just within what is remembered of requests, and four are beyond it.
+    /// Lengthens the steps so that request records are retained for exactly three of them.
     #[must_use]
     pub fn with_request_id_expiry(mut self) -> Self {
         self.step_ms = REQUEST_RETENTION_MS / 3;
@@ -101,14 +91,14 @@ impl Scenario {
         self
     }
 
-    /// At most so many may wait for a lock.
+    /// Limits the number of waiters per lock.
     #[must_use]
     pub fn with_queue_limit(mut self, waiters: u32) -> Self {
         self.limits.waiters_per_lock_max = waiters;
         self
     }
 
-    /// At most so many due items go per entry.
+    /// Limits the number of items that expire per entry.
     #[must_use]
     pub fn with_expiry_limit(mut self, items: usize) -> Self {
         self.bounds.expiries_per_entry_max = items;
@@ -116,7 +106,7 @@ impl Scenario {
         self
     }
 
-    /// With a mistake in it; nothing needs to be shown but that it is found.
+    /// Injects a seeded bug and clears the required coverage, since only detecting the bug matters.
     #[must_use]
     pub fn with_seeded_bug(mut self, seeded_bug: SeededBug) -> Self {
         self.seeded_bug = Some(seeded_bug);
@@ -124,19 +114,19 @@ impl Scenario {
         self
     }
 
-    /// Whether anything that is remembered of requests may be forgotten within the world.
+    /// Returns whether request records can expire within the scenario.
     #[must_use]
     pub fn may_expire_request_ids(&self) -> bool {
         u64::from(self.steps_max) * self.step_ms >= REQUEST_RETENTION_MS
     }
 
-    /// Whether entries leave due items for later ones.
+    /// Returns whether entries can defer overdue items to later entries.
     #[must_use]
     pub fn defers_expiries(&self) -> bool {
         self.bounds.expiries_per_entry_max < Bounds::default().expiries_per_entry_max
     }
 
-    /// Whether every request names an actor: then no cycle of waits may stand.
+    /// Returns whether every request has an actor, in which case every deadlock must be detected.
     #[must_use]
     pub fn all_tasks_have_actors(&self) -> bool {
         self.clients.iter().flat_map(|client| &client.tasks).all(|task| task.actor.is_some())
@@ -151,128 +141,109 @@ impl Scenario {
     }
 }
 
-/// What one client may do.
+/// The actions that one client may take.
 #[derive(Debug, Clone, Default)]
 pub struct ClientPlan {
-    /// Its session, if it has one.
     pub session: Option<SessionPlan>,
-    /// Its tasks, each with asks of its own.
     pub tasks: Vec<TaskPlan>,
-    /// Renewals that it may send, of any of its leases.
+    /// Maximum number of renewals across all of the client's leases.
     pub renewals_max: u8,
-    /// It may stop for ever.
     pub may_crash: bool,
-    /// It may close its session, or the lease of a grant.
+    /// Whether the client may close its session or a dedicated lease.
     pub may_close: bool,
-    /// It may look once who holds this lock, and end that grant by force.
+    /// A lock whose holder the client may look up and force-release once.
     pub may_force_release: Option<LockIndex>,
 }
 
-/// See [`ClientPlan::session`].
 #[derive(Debug, Clone, Copy)]
 pub struct SessionPlan {
-    /// Its time to live.
     pub ttl: u8,
-    /// It is open when the world begins.
     pub initially_open: bool,
 }
 
-/// Asks that follow each other; what one got is kept while the next is asked.
+/// A sequence of acquires. The task keeps earlier grants while it makes later acquires.
 #[derive(Debug, Clone)]
 pub struct TaskPlan {
-    /// Named in its requests.
     pub actor: Option<&'static str>,
-    /// One after the other.
     pub acquires: Vec<AcquirePlan>,
 }
 
-/// One acquire, with what its client may do about it.
+/// One acquire, and the actions that its client may take on it.
 #[derive(Debug, Clone)]
 pub struct AcquirePlan {
-    /// What is asked for.
     pub locks: Vec<(LockIndex, Mode)>,
-    /// What the grants hang on.
     pub lease: LeasePlan,
-    /// How long it waits; 0: a try.
+    /// 0 means a try-lock.
     pub wait_steps: u8,
-    /// Sends of its id, at most.
     pub attempts_max: u8,
-    /// See [`leasehold_state_machine::Acquire::lock_delay_ms`].
+    /// The lock delay, in steps. See [`leasehold_state_machine::Acquire::lock_delay_ms`].
     pub lock_delay: u8,
-    /// Its client may give up, by a cancel.
     pub may_cancel: bool,
-    /// Its call may break: then the node cancels the attempt, and the client sends the next one elsewhere.
+    /// Whether a call may be aborted. The node then cancels the attempt, and the client sends the next one to another
+    /// node.
     pub may_abort: bool,
-    /// How often its client may send each attempt, and the next one, before it has an answer. The client listens to all
-    /// these calls, and any of them may break. Clients that hedge and proxies that repeat do so. 0: the client listens
-    /// to one call.
+    /// How many times the client may send each attempt, as hedging clients and retrying proxies do. If nonzero, it may
+    /// also send the next attempt before getting a response. It accepts a response on any of these calls, and any of
+    /// them may be aborted. With 0, only one call is open at a time.
     pub sends_per_attempt: u8,
-    /// Its client may release what it got.
     pub may_release: bool,
-    /// Only asked while the task holds something.
     pub only_while_holding: bool,
 }
 
-/// See [`Ask::lease`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeasePlan {
-    /// A lease of its own with this ttl.
+    /// A dedicated lease with this TTL.
     Dedicated(u8),
     /// The client's session.
     Session,
-    /// That of what the task holds, which is converted.
+    /// The lease of the grant that the task converts.
     Convert,
 }
 
 impl ClientPlan {
-    /// A client without a session, with one task.
+    /// Creates a client with one task and no session.
     #[must_use]
     pub fn without_session(acquires: Vec<AcquirePlan>) -> Self {
         Self { tasks: vec![TaskPlan { actor: None, acquires }], ..Self::default() }
     }
 
-    /// The same under a session that is open from the start.
+    /// Creates a client with one task and a session that is initially open.
     #[must_use]
     pub fn with_session(ttl: u8, acquires: Vec<AcquirePlan>) -> Self {
         Self { session: Some(SessionPlan { ttl, initially_open: true }), ..Self::without_session(acquires) }
     }
 
-    /// A client with a session, and a named task for each list of asks.
+    /// Creates a client with a session and one named task for each list of acquires.
     #[must_use]
     pub fn with_actors(ttl: u8, tasks: Vec<(&'static str, Vec<AcquirePlan>)>) -> Self {
         let tasks = tasks.into_iter().map(|(actor, acquires)| TaskPlan { actor: Some(actor), acquires }).collect();
         Self { session: Some(SessionPlan { ttl, initially_open: true }), tasks, ..Self::default() }
     }
 
-    /// Its session has to be opened.
     #[must_use]
     pub fn with_unopened_session(mut self) -> Self {
         self.session = self.session.map(|session| SessionPlan { initially_open: false, ..session });
         self
     }
 
-    /// See [`Self::renewals`].
     #[must_use]
     pub fn with_renewals(mut self, renewals: u8) -> Self {
         self.renewals_max = renewals;
         self
     }
 
-    /// See [`Self::crashes`].
     #[must_use]
     pub fn allow_crash(mut self) -> Self {
         self.may_crash = true;
         self
     }
 
-    /// See [`Self::closes`].
     #[must_use]
     pub fn allow_close(mut self) -> Self {
         self.may_close = true;
         self
     }
 
-    /// See [`Self::may_force_release`].
     #[must_use]
     pub fn allow_force_release(mut self, lock: LockIndex) -> Self {
         self.may_force_release = Some(lock);
@@ -296,72 +267,63 @@ impl AcquirePlan {
         }
     }
 
-    /// Whether a node may find a call of it broken.
+    /// Returns whether a call for this acquire can be aborted.
     pub(super) fn is_abortable(&self) -> bool {
         self.may_abort || self.sends_per_attempt > 0
     }
 
-    /// Locks under a lease of their own.
     #[must_use]
     pub fn with_dedicated_lease(locks: &[(LockIndex, Mode)], ttl: u8, wait: u8) -> Self {
         Self::new(locks, LeasePlan::Dedicated(ttl), wait)
     }
 
-    /// Locks under the client's session.
     #[must_use]
     pub fn in_session(locks: &[(LockIndex, Mode)], wait: u8) -> Self {
         Self::new(locks, LeasePlan::Session, wait)
     }
 
-    /// The lock that the task holds, in this mode.
+    /// Creates a conversion of the task's grant on `lock` to `mode`.
     #[must_use]
     pub fn convert(lock: LockIndex, mode: Mode, wait: u8) -> Self {
         Self { only_while_holding: true, ..Self::new(&[(lock, mode)], LeasePlan::Convert, wait) }
     }
 
-    /// See [`Self::attempts`].
     #[must_use]
     pub fn attempts_max(mut self, attempts: u8) -> Self {
         self.attempts_max = attempts;
         self
     }
 
-    /// See [`Self::lock_delay`].
     #[must_use]
     pub fn with_lock_delay(mut self, lock_delay: u8) -> Self {
         self.lock_delay = lock_delay;
         self
     }
 
-    /// See [`Self::cancels`].
     #[must_use]
     pub fn allow_cancel(mut self) -> Self {
         self.may_cancel = true;
         self
     }
 
-    /// See [`Self::breaks`].
     #[must_use]
     pub fn allow_abort(mut self) -> Self {
         self.may_abort = true;
         self
     }
 
-    /// See [`Self::sends`].
     #[must_use]
     pub fn with_sends_per_attempt(mut self, sends: u8) -> Self {
         self.sends_per_attempt = sends;
         self
     }
 
-    /// See [`Self::releases`].
     #[must_use]
     pub fn allow_release(mut self) -> Self {
         self.may_release = true;
         self
     }
 
-    /// See [`Self::nested`].
     #[must_use]
     pub fn only_while_holding(mut self) -> Self {
         self.only_while_holding = true;

@@ -1,16 +1,15 @@
-//! The worlds. Together they go through the whole lock model; each is small enough to be searched to its end.
+//! The scenarios. Together they cover the whole lock model, and each is small enough to be explored exhaustively.
 
 use leasehold_state_machine::LEVEL_MAX;
 
 use super::coverage::CoveragePoint::{self, *};
 use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, SHARED, Scenario, permits};
 
-/// How much of a world is searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScenarioSize {
-    /// Up to some hundred thousand states each: for every run of the tests.
+    /// Up to a few hundred thousand states each. Used in regular test runs.
     Small,
-    /// Up to some million: by command.
+    /// Up to a few million states each. Run on demand.
     Large,
 }
 
@@ -23,7 +22,6 @@ impl ScenarioSize {
     }
 }
 
-/// All worlds.
 #[must_use]
 pub fn all(size: ScenarioSize) -> Vec<Scenario> {
     vec![
@@ -52,8 +50,8 @@ pub fn all(size: ScenarioSize) -> Vec<Scenario> {
     ]
 }
 
-/// Exclusive locks under leases of their own: a try and a wait, retries on other nodes, calls that break, cancels that
-/// race grants.
+/// Exclusive locks with dedicated leases: a try-lock and a wait, retries on other nodes, aborted calls, and cancels
+/// that race with grants.
 #[must_use]
 pub fn dedicated_leases(size: ScenarioSize) -> Scenario {
     let trying = ClientPlan::without_session(vec![
@@ -86,7 +84,8 @@ pub fn dedicated_leases(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// An acquire goes through two nodes at once, unchanged, as proxies repeat it. One of the calls is dropped, or both.
+/// The same attempt is sent through two nodes concurrently, as a retrying proxy would do. One or both calls are
+/// aborted.
 #[must_use]
 pub fn duplicate_sends(size: ScenarioSize) -> Scenario {
     let scenario = Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2)).at_level(LEVEL_MAX);
@@ -100,7 +99,7 @@ pub fn duplicate_sends(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// A client that sends the next attempt of its acquire before it has an answer to the first, and listens to both calls.
+/// A client sends its next attempt before the first has a response, and accepts a response on either call.
 #[must_use]
 pub fn hedged_attempts(size: ScenarioSize) -> Scenario {
     let scenario = Scenario::new("second sends", size.pick(2, 3), resending_clients(2, 1)).at_level(LEVEL_MAX);
@@ -114,14 +113,14 @@ pub fn hedged_attempts(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// The same while some nodes are of an older build: the tables do not tell then that a request was sent several times.
+/// Like `hedged_attempts`, but at a format level that does not track resends, as when some nodes run an older build.
 #[must_use]
 pub fn hedged_attempts_at_old_level(size: ScenarioSize) -> Scenario {
     let scenario = Scenario::new("second sends to old nodes", size.pick(2, 3), resending_clients(2, 1)).at_level(2);
     scenario.must_cover(&[GrantReturnedToResend, AttemptSuperseded, CancelReleasedGrant, CancelLeftQueue])
 }
 
-/// One client that sends each of its attempts so many times, and one that waits for the same lock.
+/// Returns one client that sends each attempt up to `sends` times, and one that waits for the same lock.
 fn resending_clients(attempts: u8, sends: u8) -> Vec<ClientPlan> {
     let first = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 1)
         .attempts_max(attempts)
@@ -131,7 +130,7 @@ fn resending_clients(attempts: u8, sends: u8) -> Vec<ClientPlan> {
     vec![ClientPlan::without_session(vec![first]).with_renewals(1), ClientPlan::without_session(vec![second])]
 }
 
-/// Three in one queue; one of them stops for ever, holding or waiting.
+/// Three clients contend for one lock, and one of them may crash while holding or waiting.
 #[must_use]
 pub fn three_client_queue(size: ScenarioSize) -> Scenario {
     let acquire = |ttl, wait| AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], ttl, wait);
@@ -149,7 +148,7 @@ pub fn three_client_queue(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Sessions that are opened, kept alive and closed, with a lock that goes from one to the other.
+/// Two sessions are opened, renewed and closed while a lock passes between them.
 #[must_use]
 pub fn sessions(size: ScenarioSize) -> Scenario {
     let acquire = |wait| AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], wait);
@@ -172,7 +171,8 @@ pub fn sessions(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Three sessions on one lock, of which two may die. No dead session is granted anything.
+/// Three sessions contend for one lock, and two of their clients may crash. An expired session must never be granted
+/// the lock.
 #[must_use]
 pub fn expiring_sessions(size: ScenarioSize) -> Scenario {
     let acquire = |wait| AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], wait);
@@ -205,7 +205,7 @@ pub fn readers_and_writer(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// A semaphore of two permits. One request wants one of them, one wants both, and one names another limit.
+/// A semaphore with two permits. Clients request one permit, both permits, or a conflicting limit.
 #[must_use]
 pub fn two_permit_semaphore(size: ScenarioSize) -> Scenario {
     let other = leasehold_state_machine::Mode::Permits { permits: 1, limit: 3 };
@@ -229,7 +229,7 @@ pub fn two_permit_semaphore(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Several locks at once, in mixed modes, beside requests for each.
+/// Multi-lock requests in mixed modes, competing with requests for the individual locks.
 #[must_use]
 pub fn multi_lock_requests(size: ScenarioSize) -> Scenario {
     let both = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 2, 2)
@@ -253,7 +253,7 @@ pub fn multi_lock_requests(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Two holders share a lock and both want it alone, and a third request waits.
+/// Two shared holders both try to upgrade while a third request waits.
 #[must_use]
 pub fn upgrades(size: ScenarioSize) -> Scenario {
     let upgrader = |wait, attempts| {
@@ -273,7 +273,7 @@ pub fn upgrades(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// A holder that converts from exclusive to shared and back, beside a reader.
+/// A holder converts from exclusive to shared and back, competing with a reader.
 #[must_use]
 pub fn downgrades(size: ScenarioSize) -> Scenario {
     let downgrade = AcquirePlan::convert(LOCK_A, SHARED, 0).attempts_max(2);
@@ -293,7 +293,7 @@ pub fn downgrades(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Converts of grants under leases of their own, with calls that break.
+/// Conversions of grants with dedicated leases, including aborted calls.
 #[must_use]
 pub fn dedicated_lease_conversions(size: ScenarioSize) -> Scenario {
     let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).attempts_max(2).allow_abort();
@@ -317,8 +317,8 @@ pub fn dedicated_lease_conversions(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Two clients each hold what the other one wants. They could share one of the locks, so only the wait of a third
-/// client between them closes the cycle.
+/// Two clients each hold a lock that the other requests. They could share one of the locks, so the cycle closes only
+/// when a third client queues between them.
 #[must_use]
 pub fn deadlocks(size: ScenarioSize) -> Scenario {
     let nested_acquire = |lock, mode| {
@@ -341,7 +341,7 @@ pub fn deadlocks(size: ScenarioSize) -> Scenario {
     Scenario::new("deadlocks", size.pick(1, 2), clients).must_cover(&[ThreeWayDeadlock, GrantAfterWait, Released])
 }
 
-/// An upgrade waits for a reader, and the reader waits for what the upgrader holds. The upgrade goes ahead of a writer.
+/// An upgrade waits for a reader, which waits for a lock that the upgrader holds. The upgrade goes ahead of a writer.
 #[must_use]
 pub fn upgrade_cycles(size: ScenarioSize) -> Scenario {
     let first = vec![
@@ -370,7 +370,7 @@ pub fn upgrade_cycles(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Two tasks of one session, and one of another: tasks wait for each other without a deadlock, until they really do.
+/// Two tasks in one session and one in another. The tasks can wait for each other both with and without a deadlock.
 #[must_use]
 pub fn actors_in_one_session(size: ScenarioSize) -> Scenario {
     let outer_acquire = |lock| AcquirePlan::in_session(&[(lock, EXCLUSIVE)], 2).allow_release();
@@ -384,7 +384,7 @@ pub fn actors_in_one_session(size: ScenarioSize) -> Scenario {
     Scenario::new("tasks of one session", size.pick(2, 4), vec![first, second]).must_cover(&[Deadlock, GrantAfterWait])
 }
 
-/// A lock-delay after an expiry.
+/// A lock delay after an expiry.
 #[must_use]
 pub fn lock_delays(size: ScenarioSize) -> Scenario {
     let first = ClientPlan::without_session(vec![
@@ -407,8 +407,8 @@ pub fn lock_delays(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Grants that are ended by force, with lock-delays that outlast the leases. No lock gets a second holder before the
-/// first one has heard of its loss by a renewal. One grant is of a session, the other one of two locks under one lease.
+/// Force-releases with lock delays that outlast the leases. A lock must not get a new holder while the previous one may
+/// still rely on it. One grant belongs to a session, and the other is one of two locks under a dedicated lease.
 #[must_use]
 pub fn force_releases(size: ScenarioSize) -> Scenario {
     let first = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 1, 0).with_lock_delay(2);
@@ -427,7 +427,7 @@ pub fn force_releases(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// A queue with room for one.
+/// A queue that is limited to one waiter.
 #[must_use]
 pub fn full_queue(size: ScenarioSize) -> Scenario {
     let acquire = |wait| AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, wait).attempts_max(2);
@@ -444,7 +444,7 @@ pub fn full_queue(size: ScenarioSize) -> Scenario {
         .must_cover(&[LimitReached, GrantAfterWait])
 }
 
-/// Entries that expire one item each.
+/// Each entry can expire only one item.
 #[must_use]
 pub fn deferred_expiry(size: ScenarioSize) -> Scenario {
     let first = ClientPlan::with_session(1, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 0).allow_release()]);
@@ -461,7 +461,7 @@ pub fn deferred_expiry(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Clients that tell what they have been answered, so that tombstones go early.
+/// Clients send low-water marks, so tombstones are removed early.
 #[must_use]
 pub fn low_water_marks(size: ScenarioSize) -> Scenario {
     let acquires = |wait, attempts| {
@@ -483,7 +483,7 @@ pub fn low_water_marks(size: ScenarioSize) -> Scenario {
     ])
 }
 
-/// Time enough that what is remembered of requests is forgotten, while copies of them are still under way.
+/// Request records expire while duplicates of the requests are still in flight.
 #[must_use]
 pub fn request_id_expiry(size: ScenarioSize) -> Scenario {
     let acquire = |wait| {
@@ -497,7 +497,7 @@ pub fn request_id_expiry(size: ScenarioSize) -> Scenario {
     scenario.must_cover(&[AttemptTooLate, AttemptAlreadyEnded, CancelNotFound])
 }
 
-/// What worlds show at least.
+/// Returns the union of the scenarios' required coverage points.
 #[must_use]
 pub fn required_coverage(scenarios: &[Scenario]) -> Vec<CoveragePoint> {
     let mut all: Vec<CoveragePoint> =

@@ -1,34 +1,35 @@
-//! Mistakes that can be planted around the machine, to show that the rules find them. The machine itself has no switch.
+//! Seeded bugs that verify that the invariant checks can fail. They are injected around the state machine, which has no
+//! test switches itself.
 
-/// What a client, a node or the network does wrong.
+/// A bug in a client, a node or the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeededBug {
-    /// Clients count a lease from the moment they hear of it, and not from the send.
+    /// Clients measure a lease from when they receive the response, not from when they sent the request.
     MeasuresLeaseFromResponse,
-    /// Clients count on a grant that ended a wait before they have renewed it.
+    /// Clients rely on a grant that followed a wait before confirming it with a renewal.
     SkipsGrantConfirmation,
-    /// The node of a broken call cancels its request, and not its attempt.
+    /// When a call is aborted, its node cancels the whole request instead of one attempt.
     CancelsEveryAttempt,
-    /// A node answers a wait by what it hears of another node's send, before its own was applied.
+    /// A node responds to a wait based on another node's send, before its own has been applied.
     RespondsBeforeOwnSendIsApplied,
-    /// A release ends the present holder, whichever it is.
+    /// A release ends the current holder's grant regardless of the token.
     ReleasesByName,
     /// Calls carry no `not_after`.
     OmitsCallDeadline,
-    /// Log time stands still.
+    /// Log time never advances.
     FreezesLogTime,
-    /// The requests of client 1 lose their actor on the way.
+    /// The actor is dropped from client 1's requests.
     DropsActor,
-    /// The tasks of one session are taken for one actor.
+    /// All tasks of a session use the same actor.
     MergesSessionActors,
-    /// A client does not mind that a renewal tells of grants that were ended by force.
+    /// Clients ignore reported force-releases.
     IgnoresForceRelease,
-    /// Acquires lose their lock-delay on the way.
+    /// The lock delay is dropped from acquires.
     DropsLockDelay,
-    /// A client uses one request id for all its asks.
+    /// A client uses the same request ID for all its acquires.
     ReusesRequestIds,
-    /// The machine goes back to how it was founded whenever time moves.
+    /// The state machine is reset to its bootstrap state whenever time advances.
     RollsBackState,
-    /// A client goes on as an exclusive holder until it hears that its downgrade was done.
+    /// A client keeps acting as the exclusive holder until it receives the response to its downgrade.
     AppliesDowngradeLate,
 }

@@ -1,4 +1,4 @@
-//! One state of a world.
+//! A state of the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -11,59 +11,52 @@ use super::message::{Message, MessageKind, RequestKey};
 use super::run::CheckRun;
 use super::scenario::{LOCK_NAMES, Scenario};
 
-/// The machine, the clients and the network between them.
+/// The state machine, the clients and the network.
 #[derive(Debug, Clone)]
 pub(super) struct State {
-    /// The real machine.
     pub(super) machine_state: Arc<MachineState>,
-    /// Steps that log time has taken.
+    /// Current log time, in steps.
     pub(super) now: u8,
-    /// In the order of the world's plan.
+    /// In plan order.
     pub(super) clients: Vec<Arc<Client>>,
-    /// All that was ever sent.
+    /// All messages ever sent.
     pub(super) sent_messages: Arc<BTreeSet<Message>>,
-    /// What the rules remember of the way here.
+    /// History that the invariant checks need.
     pub(super) ghost: Arc<GhostState>,
-    /// The rule that the last step broke.
+    /// The violation caused by the last transition, if any.
     pub(super) violation: Option<Violation>,
 }
 
-/// What the rules remember, beside the machine and without it.
+/// History that is tracked only for the invariant checks, independently of the state machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct GhostState {
-    /// Of requests.
     pub(super) requests: BTreeMap<RequestKey, RequestHistory>,
-    /// Tokens whose grants were ended by force.
     pub(super) force_released_tokens: BTreeSet<u64>,
-    /// Lock-delays by lock: the last step of each.
+    /// The last step of each lock's lock delay.
     pub(super) lock_delay_deadlines: [Option<u8>; LOCK_NAMES.len()],
-    /// Sessions that have ended, by client.
+    /// Clients whose sessions have ended.
     pub(super) ended_sessions: BTreeSet<u8>,
-    /// The last step of open sessions, by client.
+    /// The last step of each open session, by client.
     pub(super) session_deadlines: BTreeMap<u8, u8>,
-    /// The greatest token so far.
     pub(super) highest_token: u64,
 }
 
-/// What the rules remember of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct RequestHistory {
-    /// The greatest attempt that was applied, or cancelled.
+    /// The highest attempt that was applied or canceled.
     pub(super) applied_attempt: u32,
-    /// The greatest attempt whose sender was told that it has nothing.
+    /// The highest attempt that was reported as unsuccessful.
     pub(super) rejected_attempt: u32,
-    /// The last step of its wait.
+    /// The last step of the request's wait.
     pub(super) wait_deadline: Option<u8>,
-    /// The last attempt that was granted.
     pub(super) granted_attempt: Option<u32>,
-    /// That grant was undone by a cancel.
+    /// Whether a cancel undid the last grant.
     pub(super) is_grant_cancelled: bool,
-    /// Calls whose nodes know that they got something that is to be given up if they break off.
+    /// Calls whose nodes have seen a wait or grant that they must abandon if the call is aborted.
     pub(super) abandonable_calls: BTreeSet<CallId>,
 }
 
 impl State {
-    /// The beginning of a world.
     pub(super) fn initial(run: &CheckRun) -> Self {
         let scenario = &run.scenario;
         let clients = scenario.clients.iter().map(|plan| Client {
@@ -98,8 +91,8 @@ impl State {
         }
     }
 
-    /// The last step of something that lasts so long from `sent` on. None if it has passed. All steps beyond the end of
-    /// the world are one, so that states that differ in nothing else are equal.
+    /// Returns the last step of a period of `ms` that starts at `sent_at`, or `None` if it has passed. The result is
+    /// capped at the end of the scenario, so that otherwise identical states compare equal.
     pub(super) fn last_valid_step(&self, scenario: &Scenario, sent_at: u8, ms: u64) -> Option<u8> {
         let last_step = u64::from(sent_at) + ms / scenario.step_ms;
         let last_step = last_step.min(u64::from(scenario.steps_max)) as u8;
@@ -114,12 +107,13 @@ impl State {
         Arc::make_mut(&mut self.ghost)
     }
 
-    /// Tokens of all grants, as one who looks is told.
+    /// Returns the tokens of all current grants.
     pub(super) fn live_tokens(&self) -> Vec<u64> {
         self.machine_state.view.locks.iter().flat_map(|lock| &lock.holders).map(|holder| holder.token).collect()
     }
 
-    /// Whether a message may arrive: of all that was sent, a node only gives up what it knows that it got.
+    /// Returns whether a message can be delivered. A node abandons a call only after it has seen the call's wait or
+    /// grant.
     pub(super) fn is_deliverable(&self, message: &Message) -> bool {
         let MessageKind::Abandon { client, counter, call } = message.kind else { return true };
         self.ghost.requests.get(&(client, counter)).is_some_and(|history| history.abandonable_calls.contains(&call))
@@ -129,7 +123,7 @@ impl State {
         self.ghost_mut().requests.entry(request).or_default()
     }
 
-    /// Notes that a rule is broken; the first one stays.
+    /// Records a violation, unless there already is one.
     pub(super) fn record_violation(&mut self, invariant: Invariant, describe: impl FnOnce() -> String) {
         if self.violation.is_none() {
             self.violation = Some(Violation { invariant, message: describe() });

@@ -1,4 +1,4 @@
-//! The way to a state, as one can read it.
+//! Formats counterexample traces.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use super::run::CheckRun;
 use super::state::State;
 use super::transition::apply_action;
 
-/// Each step, and of each entry its outcomes and events.
+/// Formats each action, with the outcomes and events of the entries that were applied.
 pub(super) fn format_trace(run: &CheckRun, actions: &[Action]) -> String {
     let mut state = State::initial(run);
     let mut text = String::new();

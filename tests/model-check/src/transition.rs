@@ -1,4 +1,4 @@
-//! One step of a world.
+//! The model's transition function.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::scenario::{AcquirePlan, LeasePlan, SHARED, Scenario};
 use super::seeded::SeededBug;
 use super::state::State;
 
-/// The state after a step; None where it changes nothing.
+/// Returns the state after `action`, or `None` if nothing changed.
 pub(super) fn apply_action(run: &CheckRun, before: &State, action: &Action) -> Option<State> {
     let scenario = &run.scenario;
     let mut state = before.clone();
@@ -88,7 +88,7 @@ fn send(scenario: &Scenario, state: &mut State, kind: MessageKind) {
     Arc::make_mut(&mut state.sent_messages).insert(Message { sent_at, kind });
 }
 
-/// A client stops for ever. The nodes of its waiting calls notice that.
+/// Crashes a client. The nodes handling its open calls detect that and abandon them.
 fn crash(scenario: &Scenario, state: &mut State, client: u8) {
     for task in 0..scenario.clients[usize::from(client)].tasks.len() as u8 {
         let Task { acquire_index, counter, ref phase, .. } = *task_mut(state, client, task);
@@ -101,7 +101,7 @@ fn crash(scenario: &Scenario, state: &mut State, client: u8) {
     state.client_mut(client).crash(session_id(client).0);
 }
 
-/// A call is not listened to any more. Its node notices that, sooner or later.
+/// Aborts a call. Its node eventually detects that and abandons it.
 fn abort_call(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
     let counter = task_mut(state, client, task).counter;
     let attempts = last_sent_call(&state.sent_messages, (client, counter)).attempt;
@@ -109,7 +109,6 @@ fn abort_call(scenario: &Scenario, state: &mut State, client: u8, task: u8, call
     send(scenario, state, MessageKind::Abandon { client, counter, call });
 }
 
-/// The task's next ask, or its first.
 fn start_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8) {
     let client_state = state.client_mut(client);
     let counter = client_state.next_counter;
@@ -123,7 +122,7 @@ fn start_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8) {
     task_state.counter = counter;
     task_state.phase = AcquirePhase::Finished { attempt: 0, granted: false };
     let plan = scenario.acquire_plan(client, task, task_state.acquire_index);
-    // From its send on a downgrade may be done at any moment.
+    // A downgrade can take effect at any time after it is sent.
     if plan.lease == LeasePlan::Convert && scenario.seeded_bug != Some(SeededBug::AppliesDowngradeLate) {
         let (lock, mode) = plan.locks[0];
         let is_downgrade = mode == SHARED;
@@ -136,7 +135,7 @@ fn start_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8) {
     send_next_attempt(scenario, state, client, task, false);
 }
 
-/// The next attempt of the task's ask; what the earlier one is answered is not heard any more.
+/// Sends the next attempt of the task's acquire. Responses to earlier attempts are ignored from now on.
 fn send_next_attempt(scenario: &Scenario, state: &mut State, client: u8, task: u8, after_abort: bool) {
     let sent = state.now;
     let task_state = task_mut(state, client, task);
@@ -171,7 +170,7 @@ fn send_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8, ca
     );
 }
 
-/// A task hears the answer to a call. With a grant it drops the others; without one it goes on listening to them.
+/// Delivers a response to a task. On a grant, the task aborts its other calls; otherwise it keeps waiting on them.
 fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
     let task_state = task_mut(state, client, task);
     let (counter, plan) = (task_state.counter, scenario.acquire_plan(client, task, task_state.acquire_index));
@@ -212,7 +211,7 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
             let has_session_ended = plan.lease == LeasePlan::Session && !client_state.has_session();
             let task_state = &mut client_state.tasks[usize::from(task)];
             match plan.lease {
-                // By all that it knows its session has ended: so has this grant.
+                // The client has seen its session end, so this grant has ended too.
                 LeasePlan::Session if has_session_ended => {}
                 LeasePlan::Session | LeasePlan::Dedicated(_) => task_state.add_grants(lease, &grants, local_deadline),
                 LeasePlan::Convert => {
@@ -223,7 +222,7 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
     }
 }
 
-/// What mistakes that are planted make of the step through which a grant can be counted on.
+/// Returns the local deadline of a grant, as altered by the seeded bug, if any.
 fn deadline_with_seeded_bug(
     scenario: &Scenario,
     plan: &AcquirePlan,

@@ -1,4 +1,4 @@
-//! What readers see of a machine: all that the rules know of it.
+//! A view of the state machine through its public read API, which is all that the invariant checks use.
 
 use leasehold_state_machine::{HolderView, LeaseId, LossReason, Mode, RequestView, StateMachine, WaiterView};
 
@@ -6,22 +6,18 @@ use super::machine_state::NAMESPACE;
 use super::message::{RequestKey, request_id, request_key, session_id};
 use super::scenario::{LOCK_NAMES, Scenario};
 
-/// What readers see of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MachineView {
-    /// In the order of [`LOCKS`].
+    /// In the order of [`LOCK_NAMES`].
     pub(super) locks: [LockState; LOCK_NAMES.len()],
-    /// Requests that are known.
     pub(super) requests: Vec<(RequestKey, RequestStatus)>,
-    /// Leases of holders and waiters, and sessions, that are alive.
+    /// The live leases of holders and waiters, and the open sessions.
     pub(super) leases: Vec<u128>,
-    /// Something is due that has not expired.
+    /// Whether an item is past its deadline but has not expired yet.
     pub(super) has_overdue_item: bool,
-    /// Something will expire.
     pub(super) has_deadline: bool,
 }
 
-/// One lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct LockState {
     /// In grant order.
@@ -30,35 +26,26 @@ pub(super) struct LockState {
     pub(super) waiters: Vec<Waiter>,
 }
 
-/// One holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Holder {
-    /// Its token.
     pub(super) token: u64,
-    /// Its lease.
     pub(super) lease: u128,
-    /// How it holds.
     pub(super) mode: Mode,
-    /// Its actor; empty: none.
+    /// Empty if the holder has no actor.
     pub(super) actor: String,
 }
 
-/// One waiter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Waiter {
-    /// Its request.
     pub(super) request: RequestKey,
-    /// How it wants to hold.
     pub(super) mode: Mode,
-    /// Its session, or the lease of what it converts.
+    /// The waiter's session, or the lease of the grant being converted.
     pub(super) lease: Option<u128>,
-    /// Its actor; empty: none.
+    /// Empty if the waiter has no actor.
     pub(super) actor: String,
-    /// Token of the grant that it converts.
     pub(super) converted_token: Option<u64>,
 }
 
-/// What became of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RequestStatus {
     Waiting { attempt: u32 },
@@ -71,13 +58,13 @@ impl MachineView {
         self.requests.iter().find(|(key, _)| *key == request).map(|(_, status)| status)
     }
 
-    /// Nothing is held or awaited, and no session is open.
+    /// Returns whether there are no holders, waiters or open sessions.
     pub(super) fn is_idle(&self) -> bool {
         self.leases.is_empty() && self.locks.iter().all(|lock| lock.holders.is_empty() && lock.waiters.is_empty())
     }
 }
 
-/// What readers see of a machine. Every lock and request is asked for by name.
+/// Builds the view by looking up each of the scenario's locks and requests.
 pub(super) fn read_view(scenario: &Scenario, machine: &StateMachine) -> MachineView {
     let mut machine_view = MachineView::default();
     for (lock, name) in machine_view.locks.iter_mut().zip(LOCK_NAMES) {

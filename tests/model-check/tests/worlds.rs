@@ -1,4 +1,4 @@
-//! Small worlds over the real lock table, searched to their ends, and mistakes around it that the search finds.
+//! Checks the small scenarios exhaustively, and verifies that the search detects each seeded bug.
 
 #![allow(clippy::print_stdout)]
 
@@ -22,8 +22,8 @@ fn assert_scenarios_pass(scenario_list: Vec<Scenario>) {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-/// These take longer than all others together, a minute on two cores. The long evidence has a slice for them
-/// (docs/development.md).
+/// These scenarios take longer than all others combined: a minute on two cores. They run with the long-running tests
+/// instead (docs/development.md).
 const SLOW_SCENARIOS: [&str; 9] = [
     "permits",
     "several locks",
@@ -36,8 +36,8 @@ const SLOW_SCENARIOS: [&str; 9] = [
     "late expiry",
 ];
 
-/// This takes some 15 s, because it searches 900,000 states. To see its numbers, run `cargo test -p
-/// leasehold-model-check --test worlds -- --nocapture every_state`.
+/// Takes about 15 s to explore 900,000 states. To see the statistics, run `cargo test -p leasehold-model-check --test
+/// worlds -- --nocapture small_scenarios`.
 #[test]
 fn small_scenarios_satisfy_all_invariants() {
     let (slow, quick): (Vec<Scenario>, _) =
@@ -52,7 +52,8 @@ fn large_scenarios_satisfy_all_invariants() {
     assert_scenarios_pass(scenarios::all(ScenarioSize::Large));
 }
 
-/// The worlds say what they show, and the search fails when one does not: here, that together they leave nothing out.
+/// The search verifies each scenario's required coverage. This test verifies that every coverage point is required by
+/// some scenario.
 #[test]
 fn every_coverage_point_is_required_by_some_scenario() {
     let covered = scenarios::required_coverage(&scenarios::all(ScenarioSize::Small));
@@ -60,7 +61,7 @@ fn every_coverage_point_is_required_by_some_scenario() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// A mistake that is planted around the machine breaks one of these rules.
+/// Asserts that the seeded bug violates one of `invariants`.
 fn assert_bug_detected(scenario: Scenario, seeded_bug: SeededBug, invariants: &[Invariant]) {
     let report = check(scenario.with_seeded_bug(seeded_bug), thread_count());
     let Some((violation, trace)) = &report.violation else {

@@ -1,7 +1,6 @@
-//! Callers: who they are, what they may do, and what belongs to them.
+//! Principals, their permissions, and ownership.
 //!
-//! Each command needs some rights. All of them are looked up before it does anything, in a list of callers that is
-//! searched from one end to the other.
+//! All permissions that a command requires are checked before it has any effect, by a linear search of the principals.
 
 use leasehold_state_machine::{
     ACCESS_BYTES_MAX, ACCESS_NAME_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, Command, DenialReason,
@@ -13,12 +12,12 @@ use crate::rows::RequestState;
 use crate::validate::is_invalid_text;
 use crate::{Model, invalid, limit_reached};
 
-/// Who sent a command, or took something.
+/// The identity that sent a command or acquired a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClientIdentity {
     Anonymous,
     Secret,
-    /// A caller by its number.
+    /// A principal, by ID.
     Principal(u64),
 }
 
@@ -32,18 +31,15 @@ struct PrincipalRow {
 pub(crate) struct AccessTable {
     token_required: bool,
     principals: Vec<PrincipalRow>,
-    /// How many callers there were so far.
     last_id: u64,
 }
 
-/// A right that a command needs.
+/// A permission that a command requires.
 enum Permission {
     Role(Role, String),
-    /// To do with a lease what only its holder may.
+    /// Use a lease in a way that is reserved for its owner.
     ModifyLease(LeaseId),
-    /// To renew a lease, or to give it back.
     RenewOrRelease(LeaseId),
-    /// To give up a request.
     CancelRequest(RequestId),
 }
 
@@ -65,7 +61,7 @@ impl AccessTable {
         self.principals.push(PrincipalRow { id: self.last_id, entry });
     }
 
-    /// Takes over what was saved of a lost cluster.
+    /// Imports the principals from the backup of a lost cluster.
     pub(crate) fn import_entries(&mut self, saved: &[AccessEntry], token_required: bool, now: u64) {
         self.token_required = token_required;
         for entry in saved {
@@ -90,18 +86,18 @@ fn any_pattern_matches(patterns: &[String], namespace: &str) -> bool {
 }
 
 impl Model {
-    /// Whether nobody may do anything without a token.
+    /// Returns whether every request needs an access token.
     #[must_use]
     pub fn is_token_required(&self) -> bool {
         self.access.token_required
     }
 
-    /// All callers, the oldest first.
+    /// Iterates over all principals, oldest first.
     pub fn principals(&self) -> impl Iterator<Item = &AccessEntry> {
         self.access.principals.iter().map(|principal| &principal.entry)
     }
 
-    /// Whether a caller has a role in a namespace now.
+    /// Checks that a principal currently has a role in a namespace.
     pub fn check_permission(
         &self,
         principal: Option<&Principal>,
@@ -111,7 +107,7 @@ impl Model {
         self.check_role(self.authenticate(principal)?, needed, namespace)
     }
 
-    /// Whether the id of a lease or session is no secret to a caller.
+    /// Returns whether a principal may see the ID of a lease or session.
     #[must_use]
     pub fn may_see_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
         let (Some(lease_row), true) = (self.tables.leases.get(&lease), self.access.token_required) else { return true };
@@ -132,7 +128,7 @@ impl Model {
         }
     }
 
-    /// Finds out who sent a command, and whether it may do that.
+    /// Authenticates the sender of a command and checks its permissions.
     pub(crate) fn authorize(&mut self, command: &Command) -> Result<(), DenialReason> {
         let principal = command.principal.as_deref().map(Principal::from_text);
         if self.level >= LEVEL_ACCESS && principal == Some(None) {
@@ -164,7 +160,7 @@ impl Model {
                 .collect(),
             Operation::Release(release) => {
                 let leases = release.locks.iter().take(RELEASES_MAX).filter_map(|held| lease_of(held.token));
-                // Who has no name may still give back what it took before everybody needed one.
+                // An anonymous client may still release what it acquired before tokens became required.
                 let use_role =
                     (self.identity != ClientIdentity::Anonymous).then(|| role(Role::Use, &release.namespace));
                 use_role.into_iter().chain(leases.map(Permission::RenewOrRelease)).collect()
@@ -222,7 +218,7 @@ impl Model {
         Err(DenialReason::Role { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
     }
 
-    /// Whether the caller may touch what this one took.
+    /// Checks that the current client may modify something that `acquired_by` owns.
     fn check_owner(
         &self,
         acquired_by: ClientIdentity,
@@ -239,7 +235,7 @@ impl Model {
         if is_other_principal { checked.map_err(|_| DenialReason::NotOwner) } else { checked }
     }
 
-    /// Nodes give up requests without a name.
+    /// Anonymous cancels are always allowed, because nodes send them without a principal.
     fn check_cancel(&self, request: RequestId) -> Result<(), DenialReason> {
         let ClientIdentity::Principal(principal_id) = self.identity else { return Ok(()) };
         let state = self.tables.requests.get(&request).map(|record| &record.state);
@@ -255,12 +251,13 @@ impl Model {
         self.check_role(self.identity, Role::Use, &first_pattern)
     }
 
-    /// Whether the caller may renew this lease.
+    /// Returns whether the current client may renew this lease.
     pub(crate) fn may_renew(&self, lease: LeaseId) -> bool {
         self.check_required_permission(&Permission::RenewOrRelease(lease)).is_ok()
     }
 
-    /// Whose the things are that the command takes. Without callers nobody asks.
+    /// Returns the owner to record for what the current command acquires. No owner is recorded while access control is
+    /// unused.
     pub(crate) fn acquiring_identity(&self) -> ClientIdentity {
         let is_access_enabled = self.access.token_required || !self.access.principals.is_empty();
         if self.identity == ClientIdentity::Secret && !is_access_enabled {
@@ -270,19 +267,20 @@ impl Model {
         }
     }
 
-    /// The caller, as far as it decides whether a request is the same as another.
+    /// Returns the current principal's ID, which is part of a request's identity.
     pub(crate) fn principal_id(&self) -> Option<u64> {
         if let ClientIdentity::Principal(principal_id) = self.identity { Some(principal_id) } else { None }
     }
 
-    /// The name that grants record.
+    /// Returns the principal name to record in grants.
     pub(crate) fn principal_name(&self) -> String {
         let principal_id =
             self.principal_id().filter(|_| self.level >= leasehold_state_machine::LEVEL_GRANT_PRINCIPALS);
         principal_id.and_then(|id| self.access.find_by_id(id)).map(|entry| entry.name.clone()).unwrap_or_default()
     }
 
-    /// Whether a waiter may have what it waits for: its caller was not revoked, and has a name if it needs one.
+    /// Returns whether a waiter may still be granted: its principal has not been revoked, or it is anonymous and tokens
+    /// are not required.
     pub(crate) fn is_waiter_authorized(&self, waiter: u64) -> bool {
         match self.tables.waiters[&waiter].acquired_by {
             ClientIdentity::Anonymous => !self.access.token_required,
@@ -317,7 +315,7 @@ impl Model {
         rejection.unwrap_or(Outcome::AccessChanged)
     }
 
-    /// The caller loses its tokens, and its place in all queues.
+    /// Removes a principal's tokens and cancels its waits.
     fn revoke(&mut self, name: &str) -> Option<Outcome> {
         let Some(index) = self.access.principals.iter().position(|principal| principal.entry.name == name) else {
             return Some(invalid("name"));
@@ -373,7 +371,7 @@ impl Model {
         rejection
     }
 
-    /// All names and patterns together are bounded.
+    /// Enforces the limit on the total size of all names and patterns.
     fn check_access_capacity(&self, name_len: usize, namespaces: &[String]) -> Option<Outcome> {
         let names = self.principals().map(|entry| entry.name.len()).sum::<usize>() + name_len;
         let patterns = self.principals().flat_map(|entry| &entry.namespaces).chain(namespaces).map(String::len);
@@ -381,7 +379,7 @@ impl Model {
         full.then(|| limit_reached("access_bytes_max", ACCESS_BYTES_MAX as u64))
     }
 
-    /// A password that is known only gains namespaces. One that was revoked stays so.
+    /// A known password can only gain namespaces, and a revoked one stays revoked.
     fn register_password(&mut self, name: &str, token: TokenHash, namespaces: &[String]) -> Option<Outcome> {
         let token_owner = self.access.find_by_token(token).map(|principal| principal.entry.name.clone());
         let existing_name =

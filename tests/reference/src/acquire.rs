@@ -1,4 +1,4 @@
-//! Acquire. A known id is answered from what is known of it. A new one is granted, queued or refused.
+//! `Acquire`. A known request ID is resolved from its record. A new one is granted, queued or rejected.
 
 use leasehold_state_machine::{
     Acquire, DEADLOCK_RECORDED_STEPS_MAX, EventKind, FencingToken, HeldOutcome, LeaseId, LeaseRequest, LogTime,
@@ -64,7 +64,8 @@ impl Model {
         }
     }
 
-    /// Another send of a request that waits. A later attempt waits anew in its old place, or gives it up as a try.
+    /// Handles a resend of a waiting request. A later attempt gets a new deadline and keeps its queue position, or
+    /// leaves the queue if it is a try-lock.
     fn rearm_wait(&mut self, acquire: &Acquire, waiter_id: u64, is_later_attempt: bool) -> Outcome {
         if is_later_attempt {
             match acquire.wait {
@@ -129,8 +130,8 @@ impl Model {
         }
         let claim = match self.resolve_claim(acquire) {
             Ok(claim) => claim,
-            // The session may be opened later, and then a copy of this attempt must not get the lock. A token that is
-            // not held never will be again, so its refusal is not recorded.
+            // The session may be opened later, and a duplicate of this attempt must not get the lock then. A token that
+            // is not held can never be held again, so that rejection need not be recorded.
             Err(rejection @ Outcome::Refused(Rejection::NoSession { .. })) => {
                 return self.record_rejection(acquire, rejection);
             }
@@ -172,7 +173,7 @@ impl Model {
         Outcome::Queued(QueueOutcome { ahead, deadline: LogTime(deadline) })
     }
 
-    /// What the request itself asks for.
+    /// Builds a claim from the request's fields alone.
     fn unresolved_claim(&self, acquire: &Acquire) -> Claim {
         Claim {
             request: acquire.request,
@@ -193,7 +194,7 @@ impl Model {
         }
     }
 
-    /// The same with its session or its grant looked up.
+    /// Builds a claim, looking up its session or the grant that it converts.
     fn resolve_claim(&self, acquire: &Acquire) -> Result<Claim, Outcome> {
         let mut claim = self.unresolved_claim(acquire);
         match claim.grant_lease {
@@ -235,7 +236,7 @@ impl Model {
         Ok(())
     }
 
-    /// Refuses another limit of permits than the lock has.
+    /// Rejects a permit limit that differs from the lock's current one.
     fn permit_limit_conflict(&self, claim: &Claim) -> Option<Outcome> {
         for lock in &claim.locks {
             let Mode::Permits { limit: asked, .. } = lock.mode else { continue };
@@ -254,7 +255,7 @@ impl Model {
         None
     }
 
-    /// Refuses a request that has no room, now or when it is granted. A convert needs none.
+    /// Rejects a request that would exceed a capacity limit now or when granted. A conversion needs no capacity.
     fn check_capacity_limits(&self, claim: &Claim) -> Option<Outcome> {
         let limits = self.limits_of(&claim.namespace);
         match claim.grant_lease {
@@ -266,7 +267,7 @@ impl Model {
             GrantLease::Session(session) => {
                 let lease = &self.tables.leases[&session];
                 let waiters = lease.waiters.iter().map(|waiter_id| &self.tables.waiters[waiter_id].claim);
-                // The lock of an upgrade counts with the grant that it converts.
+                // An upgrade's lock is already counted with the grant that it converts.
                 let queued_counts =
                     waiters.filter(|claim| claim.converted_token().is_none()).map(|claim| claim.locks.len());
                 let locks = lease.grants.len() + queued_counts.sum::<usize>() + claim.locks.len();
@@ -294,7 +295,7 @@ impl Model {
         self.find_deadlock(claim).map(Outcome::Deadlock)
     }
 
-    /// Records the refusal, so that this attempt and earlier ones stay refused.
+    /// Records the rejection, so that this attempt and earlier ones stay rejected.
     fn record_rejection(&mut self, acquire: &Acquire, rejection: Outcome) -> Outcome {
         let mut recorded = rejection.clone();
         if let Outcome::Deadlock(deadlock) = &mut recorded {
@@ -314,7 +315,8 @@ impl Model {
         Outcome::Held(self.held_outcome(acquire))
     }
 
-    /// The first lock that blocks the request now. For a repeated answer that may be none, then the first lock.
+    /// Describes the first lock that blocks the request. For a duplicate there may be none, so this falls back to the
+    /// first lock.
     fn held_outcome(&self, acquire: &Acquire) -> HeldOutcome {
         let claim = self.unresolved_claim(acquire);
         let keys: Vec<LockKey> = claim.lock_keys().collect();

@@ -1,4 +1,5 @@
-//! `CancelAcquire` ends an attempt and those before it. `AbandonAcquire` ends only what no other call may count on.
+//! `CancelAcquire` ends an attempt and all earlier ones. `AbandonAcquire` ends a wait or grant only if no other call
+//! may rely on it.
 
 use leasehold_state_machine::{
     AbandonAcquire, CancelAcquire, CancelOutcome, EndedOutcome, FencingToken, LossReason, Outcome, RequestId,
@@ -65,7 +66,7 @@ impl Model {
         Outcome::Cancelled(cancelled)
     }
 
-    /// The call of this attempt broke off. Another send of the request may have its answer.
+    /// Handles an aborted call. Another send of the same request may already have received a response.
     pub(crate) fn abandon(&mut self, abandon: AbandonAcquire) -> Outcome {
         let AbandonAcquire { request, attempt } = abandon;
         self.expire_request_if_due(request);
@@ -76,8 +77,8 @@ impl Model {
         }
     }
 
-    /// A granted convert is kept, because the lock was held before it. So is a renewed lease, if the command asks for
-    /// that.
+    /// A granted conversion is kept because the lock was already held. With `unless_renewed`, so is a grant whose lease
+    /// was renewed.
     fn kept_grant_outcome(&self, id: RequestId, first_token: u64, unless_renewed: bool) -> Option<CancelOutcome> {
         let token = if self.tables.grants.get(&first_token).is_some_and(|grant| grant.is_converted) {
             first_token

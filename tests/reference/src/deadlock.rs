@@ -1,9 +1,9 @@
-//! Deadlock by its definition: the whole graph is built, then searched.
+//! Deadlock detection by definition: builds the whole wait-for graph and searches it.
 //!
-//! Nodes are pairs of lease and actor. Each waiting request with an actor has an edge to every holder with an actor,
-//! and to every such waiter ahead, whose mode does not go together with its own. A request closes a cycle if one of the
-//! edges is new. For an upgrade, any cycle through its actor counts: the others wait for it from now on, and an actor
-//! that asks for several things at once may be in a cycle already (see `machine/deadlock.rs` of the state machine).
+//! Nodes are (lease, actor) pairs. Each waiting request with an actor has an edge to every conflicting holder and
+//! earlier waiter that has an actor. A request closes a cycle if the cycle uses one of its new edges. For an upgrade,
+//! any cycle through its actor counts: the other waiters now wait for it, and an actor with several concurrent requests
+//! may already be in a cycle (see `machine/deadlock.rs` in the state machine).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,19 +17,18 @@ type ActorRef = (LeaseId, String);
 
 const HOLD_ACTOR_SCOPE: LeaseId = LeaseId(0);
 
-/// A request that waits for a node, at one lock.
+/// A request waiting for an actor at one lock.
 struct WaitEdge {
     step: DeadlockStep,
     to: ActorRef,
-    /// It belongs to the request that is about to wait.
     is_from_new_request: bool,
 }
 
 type WaitGraph = BTreeMap<ActorRef, Vec<WaitEdge>>;
 
 impl Model {
-    /// The cycle that a request would close if it waited. Of several, the one that the log names if it is right,
-    /// otherwise a shortest one.
+    /// Returns the cycle that a request would close by waiting. Prefers the observed cycle if it is valid, and
+    /// otherwise returns a shortest one.
     pub(crate) fn find_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
         let start = self.actor_ref_of(claim)?;
         let graph = self.build_wait_graph(claim);
@@ -45,7 +44,7 @@ impl Model {
         }
     }
 
-    /// Two upgrades of one lock wait for each other, with or without actors.
+    /// Two upgrades of the same lock always deadlock, with or without actors.
     pub(crate) fn upgrade_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
         claim.converted_token()?;
         let key = claim.lock_keys().next()?;
@@ -57,7 +56,7 @@ impl Model {
         })
     }
 
-    /// The graph with the new request in its place, which is at the end of its queues, or ahead of all for an upgrade.
+    /// Builds the graph with the new request at the back of its queues, or at the front if it is an upgrade.
     fn build_wait_graph(&self, new: &Claim) -> WaitGraph {
         let mut graph = WaitGraph::new();
         let mut locks: BTreeSet<LockKey> = self.tables.contended_locks.clone();
@@ -78,7 +77,7 @@ impl Model {
                     .filter_map(|(_, grant)| Some((grant.mode, (self.actor_scope(grant.lease), grant.actor.clone()?))));
                 let ahead = queue.iter().take(position).filter(|claim| claim.lease().is_none_or(is_alive));
                 let ahead = ahead.filter_map(|claim| Some((claim.mode_for(&key.1), self.actor_ref_of(claim)?)));
-                // What the same actor waited for before is over, as far as holds can tell.
+                // With holds, the same actor's earlier waits are assumed to have been abandoned.
                 let is_own_earlier_wait =
                     |to: &ActorRef| waiting.request == new.request && from.0 == HOLD_ACTOR_SCOPE && *to == from;
                 let ahead = ahead.filter(|(_, to)| !is_own_earlier_wait(to));
@@ -93,7 +92,7 @@ impl Model {
         graph
     }
 
-    /// None: it names no actor, or has no lease yet.
+    /// Returns `None` if the claim has no actor or uses a dedicated lease.
     fn actor_ref_of(&self, claim: &Claim) -> Option<ActorRef> {
         let scope = match claim.grant_lease {
             GrantLease::Dedicated { .. } => return None,
@@ -103,7 +102,7 @@ impl Model {
         Some((scope, claim.actor.clone()?))
     }
 
-    /// An actor that uses holds is the same one in all of them.
+    /// All holds share one scope, so an actor keeps its identity across them.
     fn actor_scope(&self, lease: LeaseId) -> LeaseId {
         if self.tables.leases[&lease].is_hold { HOLD_ACTOR_SCOPE } else { lease }
     }
@@ -118,7 +117,7 @@ fn describe_step(claim: &Claim, name: &str) -> DeadlockStep {
     }
 }
 
-/// A shortest way from a node back to itself, breadth first.
+/// Finds a shortest cycle through `start` by breadth-first search.
 fn find_shortest_cycle(
     graph: &WaitGraph,
     start: &ActorRef,
@@ -143,8 +142,8 @@ fn find_shortest_cycle(
     None
 }
 
-/// Whether each step waits for the next one and the last one for the first. No node may come twice. The first edge must
-/// be new, except for an upgrade.
+/// Returns whether each step waits for the next, and the last for the first, with no node repeated. Except for an
+/// upgrade, the first edge must be new.
 fn is_valid_cycle(graph: &WaitGraph, start: &ActorRef, observed: &Deadlock, is_upgrade: bool) -> bool {
     let nodes: Vec<ActorRef> = observed.cycle.iter().map(|step| (step.lease, step.actor.clone())).collect();
     let distinct = nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len();

@@ -1,4 +1,4 @@
-//! What is remembered of requests: a record for each, and a mark for each client instance.
+//! Request deduplication: a record for each request, and a low-water mark for each client instance.
 
 use leasehold_state_machine::{
     Acquire, Attempt, Bounds, LEVEL_HOLD_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome, REQUEST_RETENTION_MS,
@@ -22,7 +22,8 @@ impl Model {
         RequestBody { acquire: asked, principal_id: self.principal_id() }
     }
 
-    /// Whether a record is that of another request. A hold from below [`LEVEL_HOLD_ORDER`] has its locks unsorted.
+    /// Returns whether the record belongs to a different request. Holds recorded below [`LEVEL_HOLD_ORDER`] have
+    /// unsorted locks.
     pub(crate) fn is_body_mismatch(&self, record: &RequestRecord, acquire: &Acquire) -> bool {
         let body = self.request_body(acquire);
         let unsorted =
@@ -34,7 +35,7 @@ impl Model {
         self.now + REQUEST_RETENTION_MS
     }
 
-    /// The mark of its instance, if that refuses the id.
+    /// Returns the instance's low-water mark if `id` is below it.
     pub(crate) fn covering_low_water_mark(&self, id: RequestId) -> Option<u64> {
         let mark = self.tables.low_water_marks.get(&id.client).filter(|mark| mark.retention_deadline >= self.now)?;
         (id.counter < mark.lowest_unanswered).then_some(mark.lowest_unanswered)
@@ -50,7 +51,7 @@ impl Model {
         self.tables.set_request(id, RequestRecord { attempt, resent: false, body, state });
     }
 
-    /// Notes another send of a request that waits or holds.
+    /// Records a resend of a request that is waiting or holds locks.
     pub(crate) fn record_resend(&mut self, id: RequestId) {
         if self.level >= LEVEL_RESEND_TRACKING
             && let Some(record) = self.tables.requests.get_mut(&id)
@@ -59,8 +60,7 @@ impl Model {
         }
     }
 
-    /// Keeps the mark of an instance for longer, and raises it. Records of ended requests below it are no longer
-    /// needed.
+    /// Raises an instance's low-water mark, extends its retention, and prunes records of ended requests below it.
     pub(crate) fn update_low_water_mark(&mut self, client: u64, lowest_unanswered: u64) {
         let existing = self.tables.low_water_marks.get(&client).copied();
         if existing.is_none() && self.tables.low_water_marks.len() >= self.bounds.instances_max {
@@ -81,7 +81,7 @@ impl Model {
         }
     }
 
-    /// Refuses a new id if there is no room to remember it.
+    /// Rejects a new request ID if there is no capacity to record it.
     pub(crate) fn check_request_capacity(&self, id: RequestId) -> Option<Outcome> {
         let Bounds { instances_max, requests_max, .. } = self.bounds;
         if self.tables.requests.contains_key(&id) {

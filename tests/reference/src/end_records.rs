@@ -1,4 +1,4 @@
-//! Why locks and leases were last lost. Only so many of each are remembered, and the oldest is forgotten first.
+//! Records why grants and leases ended. Both tables are bounded and evict their oldest record first.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use leasehold_state_machine::{LeaseId, LossReason};
 
 use crate::rows::LockKey;
 
-/// How locks were last lost, the oldest first.
+/// The most recent loss of each lock.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Losses {
     by_lock: BTreeMap<LockKey, (u64, LossRecord)>,
@@ -52,7 +52,7 @@ impl Losses {
     }
 }
 
-/// Why leases ended, the oldest first.
+/// The reasons why leases ended.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LeaseEnds {
     by_lease: BTreeMap<LeaseId, (u64, LossReason)>,

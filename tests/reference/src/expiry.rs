@@ -1,4 +1,4 @@
-//! Expiry in log time. Due items end in the order of deadlines. What a command touches ends before it is examined.
+//! Expiry in log time. Overdue items expire in deadline order, or earlier if a command accesses them.
 
 use leasehold_state_machine::{
     Bounds, Command, EXPIRIES_WITH_MANY_COMMANDS_MAX, LeaseId, LossReason, Mode, Operation, RequestId,
@@ -9,7 +9,7 @@ use crate::queue::is_compatible;
 use crate::rows::{ExpiryItem, Lease, LockKey, RequestState};
 
 impl Model {
-    /// Ends as many due items as an entry with these commands may.
+    /// Expires overdue items, up to the budget of an entry with these commands.
     pub(crate) fn expire_due(&mut self, commands: &[Command]) {
         let Bounds { expiries_per_entry_max, expiries_with_commands_max, expiries_per_command, .. } = self.bounds;
         let mut budget = expiries_per_entry_max;
@@ -40,20 +40,20 @@ impl Model {
         }
     }
 
-    /// How many grants and waits end with a lease, at least 1.
+    /// Returns the number of grants and waits that end with a lease, but at least 1.
     fn lease_end_cost(&self, lease: &Lease) -> usize {
-        // An upgrade goes with its grant.
+        // An upgrade is counted with its grant.
         let waits =
             lease.waiters.iter().filter(|waiter_id| self.tables.waiters[waiter_id].claim.converted_token().is_none());
         (lease.grants.len() + waits.count()).max(1)
     }
 
-    /// Counts what an entry does beside its expiries and its commands.
+    /// Charges for work that an entry does beyond its commands and regular expiries.
     pub(crate) fn consume_side_effect_budget(&mut self, count: usize) {
         self.side_effects_left = self.side_effects_left.saturating_sub(count);
     }
 
-    /// Ends a lease that is due but whose turn has not come.
+    /// Expires a lease that is overdue but has not been reached by regular expiry.
     pub(crate) fn expire_lease_if_due(&mut self, id: LeaseId) {
         if let Some(lease) = self.tables.leases.get(&id).filter(|lease| lease.deadline < self.now) {
             self.consume_side_effect_budget(self.lease_end_cost(lease));
@@ -67,8 +67,8 @@ impl Model {
         }
     }
 
-    /// Touches the lock-delay of a lock, its holders, and an upgrade that waits. The other waiters are touched only if
-    /// the holders leave room for this mode.
+    /// Expires a lock's overdue lock delay, holders and pending upgrade. Other waiters are checked only if neither the
+    /// holders nor a lock delay block `mode`.
     pub(crate) fn expire_due_on_lock(&mut self, key: &LockKey, mode: Mode) {
         if self.side_effects_left > 0 && self.tables.lock_delays.get(key).is_some_and(|delay| delay.until < self.now) {
             self.tables.end_delay(key);
@@ -97,7 +97,7 @@ impl Model {
         }
     }
 
-    /// The lease comes first, because its end also ends the wait.
+    /// Checks the lease first, because its expiry also ends the wait.
     pub(crate) fn expire_waiter_if_due(&mut self, waiter_id: u64) {
         if let Some(lease) = self.tables.waiters.get(&waiter_id).and_then(|waiter| waiter.claim.lease()) {
             self.expire_lease_if_due(lease);
@@ -108,7 +108,7 @@ impl Model {
         }
     }
 
-    /// Touches all that is known of a request id.
+    /// Expires any overdue state that belongs to a request ID.
     pub(crate) fn expire_request_if_due(&mut self, id: RequestId) {
         if self.tables.low_water_marks.get(&id.client).is_some_and(|mark| mark.retention_deadline < self.now) {
             self.tables.remove_low_water_mark(id.client);

@@ -1,4 +1,4 @@
-//! `Hold` and `EndHold`: an acquire that is repeated for as long as its client wants the locks.
+//! `Hold` and `EndHold`. A hold is an acquire that the client repeats for as long as it needs the locks.
 
 use leasehold_state_machine::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
@@ -31,7 +31,7 @@ impl Model {
             }
         }
         if let Some(token) = hold.token {
-            // It had the locks, so it must not get them anew.
+            // The hold has lost its locks and must not silently reacquire them.
             let lock = self.tables.losses.lock_of_token(token.0);
             let reason = lock.and_then(|lock| self.loss_reason(lock, token.0));
             let name = acquire.locks.first().map_or_else(String::new, |lock| lock.name.clone());
@@ -53,7 +53,8 @@ impl Model {
         self.acquire(&Acquire { attempt, ..acquire.clone() })
     }
 
-    /// A further request for locks that the hold does not have. One with a lower `send` than the record's decides nothing.
+    /// Handles a repeated request for a hold that has not been granted. A request with a lower `send` than the recorded
+    /// one cannot change the outcome.
     fn resend_hold(&mut self, acquire: &Acquire, ttl_ms: u64, record: &RequestRecord) -> Outcome {
         if acquire.attempt == Attempt::MAX {
             return invalid("send");
@@ -139,7 +140,7 @@ impl Model {
         }])
     }
 
-    /// No attempt comes after the last one that there can be.
+    /// Records the end with the maximum attempt number, so that no later attempt can supersede it.
     fn record_hold_end(&mut self, id: RequestId, body: Option<RequestBody>, ended: EndedOutcome) {
         if self.covering_low_water_mark(id).is_none() {
             let mut retention_deadline = self.retention_deadline();

@@ -1,12 +1,12 @@
-//! The reference model: the whole lock model a second time. It was written from the description, and shares only the
-//! types of commands and answers with the state machine.
+//! The reference model: a second implementation of the whole lock model. It was written from the specification and
+//! shares only the command and outcome types with the state machine.
 //!
 //! Property tests run random logs through both. The checker replays the logs of real clusters through the model
-//! (invariant C1). The description leaves some choices open, such as which of several cycles a refusal names. There the
-//! model takes the choice of the log, once it has checked that it is a right one.
+//! (invariant C1). The specification leaves some choices open, such as which of several cycles a deadlock reports. In
+//! those cases the model adopts the observed choice after checking that it is valid.
 //!
-//! All tables are ordered maps, searched in the plainest way that does not make a replay quadratic. The modules follow
-//! the life of a request: `acquire` and its checks, `queue`, `deadlock`, `termination`. The others have one command each.
+//! All tables are ordered maps, searched in the simplest way that does not make a replay quadratic. Four modules follow
+//! the life of a request: `acquire`, `queue`, `deadlock` and `termination`. Most others implement one command each.
 
 mod access;
 mod acquire;
@@ -38,16 +38,16 @@ use leasehold_state_machine::{
 use std::collections::{BTreeMap, BTreeSet};
 use tables::Tables;
 
-/// The results of one entry, by the model.
+/// The results of applying one entry to the model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelEffects {
-    /// One for each command. The texts of [`Refusal::Invalid`] are empty, because they are for people.
+    /// One per command. The model leaves the human-readable text of [`Rejection::Invalid`] empty.
     pub outcomes: Vec<Outcome>,
     /// In apply order.
     pub events: Vec<Event>,
 }
 
-/// The lock model.
+/// The reference implementation of the lock model.
 #[derive(Debug, Clone)]
 pub struct Model {
     bounds: Bounds,
@@ -59,24 +59,24 @@ pub struct Model {
     next_lease: u64,
     limits: Limits,
     limit_overrides: BTreeMap<String, settings::LimitOverrides>,
-    /// The last moment at which nothing is granted, until the cluster is opened.
+    /// End of the grace period, inclusive. Stays set until the cluster is opened.
     grace_period_end: Option<u64>,
     tables: Tables,
     access: access::AccessTable,
-    /// Who sent the command that runs.
+    /// The sender of the command being applied.
     identity: access::ClientIdentity,
-    /// When each token was released that a release ended.
+    /// The log time at which each released token was released.
     released_at: BTreeMap<u64, u64>,
-    /// How many more side effects the entry that is being applied may have.
+    /// Remaining side effect budget of the entry being applied.
     side_effects_left: usize,
-    /// Events of the entry that is being applied.
+    /// Events of the entry being applied.
     events: Vec<Event>,
-    /// The outcome that the log has for the command that runs.
+    /// The state machine's outcome for the command being applied.
     observed_outcome: Option<Outcome>,
 }
 
 impl Model {
-    /// An empty model. `bounds` must be those of the machine that it is compared with.
+    /// Creates an empty model. `bounds` must match those of the state machine that it is compared with.
     #[must_use]
     pub fn new(bounds: Bounds) -> Self {
         Self {
@@ -100,15 +100,15 @@ impl Model {
         }
     }
 
-    /// Applies an ordinary entry. `observed` are the outcomes to compare with, for the choices that the model leaves
-    /// open.
+    /// Applies a normal entry. `observed` contains the state machine's outcomes, which resolve the choices that the
+    /// specification leaves open.
     pub fn apply(&mut self, entry: EntryId, batch: &Batch, observed: &[Outcome]) -> ModelEffects {
         self.index = entry.index;
         if batch.stamped_by == entry.leader {
             self.now = self.now.max(batch.at.0);
         }
         self.side_effects_left = self.bounds.side_effects_per_entry_max;
-        // What an expiry hands over has a new token already.
+        // Raise the counters first, so that grants caused by this entry's expiries already get new tokens.
         if let [first, ..] = &batch.commands[..]
             && matches!(first.operation, Operation::RaiseCounters(_))
         {
@@ -174,9 +174,12 @@ impl Model {
     }
 }
 
-/// Level 1 has exclusive locks under leases of their own, releases of one token, and renewals that never shorten. Level
-/// 3 knows which calls may be abandoned, changes limits one by one, notices exact renewals that come late, takes the
-/// place of lost clusters, asks who calls, and has holds. Level 4 raises its counters.
+/// Returns the lowest format level that supports an operation.
+///
+/// Level 1 has exclusive locks with dedicated leases, single-token releases, and renewals that never shorten a lease.
+/// Level 2 adds the rest of the lock model, such as sessions and the other modes. Level 3 adds abandoned calls,
+/// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
+/// raising the counters.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         Operation::Acquire(acquire) if matches!(acquire.lease, LeaseRequest::Hold { .. }) => return LEVEL_HOLDS,

@@ -1,7 +1,6 @@
-//! Who may hold together, who is granted next, and the grant itself.
+//! Mode compatibility, queue order and granting.
 //!
-//! A waiter is granted when it fits at all its locks beside the holders and the waiters ahead, as if these held the
-//! lock too.
+//! A waiter is granted when, on each of its locks, it is compatible with the holders and with the waiters ahead of it.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ use crate::Model;
 use crate::access::ClientIdentity;
 use crate::rows::{Claim, Grant, GrantLease, Lease, LockKey, RequestState};
 
-/// Whether one more in this mode fits beside the others.
+/// Returns whether `mode` is compatible with all of `others` together.
 pub(crate) fn is_compatible(mut others: impl Iterator<Item = Mode>, mode: Mode) -> bool {
     match mode {
         Mode::Exclusive => others.next().is_none(),
@@ -31,14 +30,14 @@ pub(crate) fn is_compatible(mut others: impl Iterator<Item = Mode>, mode: Mode) 
     }
 }
 
-/// Whether two grants of one lock can be held together.
+/// Returns whether a lock can be held in both modes at the same time.
 #[must_use]
 pub fn are_compatible(a: Mode, b: Mode) -> bool {
     is_compatible(std::iter::once(a), b)
 }
 
 impl Model {
-    /// Whether a request fits at a lock, at its place in the queue. None: at the end.
+    /// Returns whether one lock admits a request at its queue position. `None` means the back of the queue.
     pub(crate) fn is_grantable_on_lock(&self, claim: &Claim, key: &LockKey, queued_waiter_id: Option<u64>) -> bool {
         if self.tables.lock_delays.contains_key(key) {
             return false;
@@ -46,25 +45,25 @@ impl Model {
         let replaced = claim.converted_token();
         let holders = self.tables.holders(key).filter(|(token, _)| Some(*token) != replaced);
         let ahead = self.tables.queue(key).take_while(|(waiter_id, _)| Some(*waiter_id) != queued_waiter_id);
-        // An upgrade stands ahead of all that wait.
+        // An upgrade goes ahead of all waiters.
         let ahead = ahead.take(if replaced.is_some() { 0 } else { usize::MAX });
         let ahead = ahead.map(|(_, waiter)| waiter.claim.mode_for(&key.1));
         is_compatible(holders.map(|(_, grant)| grant.mode).chain(ahead), claim.mode_for(&key.1))
     }
 
-    /// Whether a request fits at all its locks. A downgrade needs no room.
+    /// Returns whether all of a request's locks admit it. A downgrade is always grantable.
     pub(crate) fn is_grantable(&self, claim: &Claim, queued_waiter_id: Option<u64>) -> bool {
         let downgrade = claim.converted_token().is_some() && claim.locks[0].mode == Mode::Shared;
         downgrade || claim.lock_keys().all(|key| self.is_grantable_on_lock(claim, &key, queued_waiter_id))
     }
 
-    /// Waiters at these locks that can be granted now, in log order.
+    /// Returns the waiters on these locks that can be granted now, in log order.
     fn grantable_waiters(&self, freed_locks: &BTreeSet<LockKey>) -> Vec<u64> {
         let mut grantable = Vec::new();
         for key in freed_locks {
             for (waiter_id, waiter) in self.tables.queue(key) {
                 if !self.is_grantable_on_lock(&waiter.claim, key, Some(waiter_id)) {
-                    // If this one does not fit, none behind it does, because they count it as a holder.
+                    // A blocked waiter counts as a holder, so it blocks all waiters behind it.
                     break;
                 }
                 if self.is_grantable(&waiter.claim, Some(waiter_id)) {
@@ -77,7 +76,7 @@ impl Model {
         grantable
     }
 
-    /// Grants all that can be granted, in log order. A waiter that is due ends without a grant.
+    /// Grants all grantable waiters in log order. Overdue waiters expire instead.
     pub(crate) fn grant_freed_locks(&mut self) {
         let mut freed_locks = BTreeSet::new();
         while !self.tables.freed_locks.is_empty() {
@@ -89,7 +88,7 @@ impl Model {
                 }
                 self.expire_waiter_if_due(waiter_id);
                 if !self.tables.freed_locks.is_empty() {
-                    // Those behind it may now come before the others that are left.
+                    // The expiry may have unblocked waiters that precede the remaining ones.
                     break;
                 }
                 if !self.is_waiter_authorized(waiter_id) {
@@ -100,14 +99,14 @@ impl Model {
                 let waiter = self.tables.remove_waiter(waiter_id).expect("it waits");
                 self.consume_side_effect_budget(waiter.claim.locks.len());
                 self.grant_claim(&waiter.claim, Some(waiter.deadline), waiter.acquired_by);
-                // A granted waiter counted as a holder before, so it frees nothing.
+                // A granted waiter already counted as a holder, so granting it frees nothing.
                 self.tables.freed_locks.clear();
             }
         }
     }
 
-    /// Leaves a waiter to the next entry. Until then, the lock with the longest queue counts as held. Of several such
-    /// locks this is the first.
+    /// Defers a waiter to the next entry by placing an already expired lock delay on one of its locks. Picks the lock
+    /// with the longest queue, or the first such lock on a tie.
     fn postpone_grant(&mut self, waiter_id: u64) {
         let claim = self.tables.waiters[&waiter_id].claim.clone();
         if self.is_grantable(&claim, Some(waiter_id)) {
@@ -117,7 +116,7 @@ impl Model {
         }
     }
 
-    /// Grants a request its locks. One that waited had its place until `place_until`.
+    /// Grants a request its locks. `wait_deadline` is set if the request was queued.
     pub(crate) fn grant_claim(&mut self, claim: &Claim, wait_deadline: Option<u64>, acquired_by: ClientIdentity) {
         if let GrantLease::Convert { token, .. } = claim.grant_lease {
             return self.convert(claim, token);
@@ -191,7 +190,7 @@ impl Model {
         id
     }
 
-    /// Replaces a grant by one in another mode, under a new token.
+    /// Replaces a grant with one in another mode, under a new token.
     fn convert(&mut self, claim: &Claim, replaced: u64) {
         let mode = claim.locks[0].mode;
         let token = self.next_token;
@@ -205,7 +204,7 @@ impl Model {
             is_converted: true,
             ..old.clone()
         };
-        // The new grant comes first, so that the lease is never empty.
+        // Add the new grant first, so that the lease is never empty.
         self.tables.add_grant(token, new);
         self.tables.remove_grant(replaced);
         let kind = EventKind::Converted {
@@ -229,7 +228,7 @@ impl Model {
         self.emit(&claim.namespace, kind);
     }
 
-    /// What a request holds, with the time left now.
+    /// Returns a request's current grants and their remaining TTL.
     pub(crate) fn grant_outcome(&self, request: RequestId) -> GrantOutcome {
         let tokens = self.tokens_of(request);
         let grants = tokens.iter().map(|token| (*token, &self.tables.grants[token]));

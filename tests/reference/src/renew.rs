@@ -1,4 +1,4 @@
-//! `Renew`: each lease for itself, or all or none of them.
+//! `Renew`, which renews leases either independently or all-or-nothing.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use leasehold_state_machine::{
 use crate::{Model, invalid};
 
 impl Model {
-    /// An exact renewal is late if its lease was renewed since somebody looked at it.
+    /// An exact renewal is stale if its lease has been renewed since the sender read the renewal count.
     pub(crate) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Outcome {
         let ConditionalRenew { renew, seen } = command;
         if seen.len() != renew.leases.len() {
@@ -24,7 +24,7 @@ impl Model {
         self.renew(renew, &stale)
     }
 
-    /// `late` are the places of renewals that must do nothing.
+    /// `stale` contains the indexes of renewals that must have no effect.
     pub(crate) fn renew(&mut self, renew: &Renew, stale: &BTreeSet<usize>) -> Outcome {
         if renew.leases.len() > RENEWALS_MAX {
             return invalid("leases");
@@ -48,7 +48,7 @@ impl Model {
         }
         if renew.all_or_nothing && stale.is_empty() && renewed.iter().all(|renewal| *renewal == RenewOutcome::Untouched)
         {
-            // As it was checked, because one lease may be named twice.
+            // Use the TTLs that were validated, because a lease can be listed twice.
             let ttl_ms = |renewal: &RenewLease| renewal.ttl_ms.unwrap_or(self.tables.leases[&renewal.lease].ttl_ms);
             let validated = renew.leases.iter().map(|renewal| RenewLease { ttl_ms: Some(ttl_ms(renewal)), ..*renewal });
             renewed = validated.collect::<Vec<_>>().iter().map(|renewal| self.renew_one(renewal)).collect();

@@ -1,4 +1,4 @@
-//! The rows of the tables.
+//! The model's row types.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,22 +12,22 @@ use crate::access::ClientIdentity;
 /// Namespace and name.
 pub(crate) type LockKey = (String, String);
 
-/// A lock that cannot be granted until then.
+/// Blocks a lock through log time `until`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LockDelay {
     pub(crate) until: u64,
-    /// In which order they began.
+    /// Orders delays by when they started.
     pub(crate) sequence: u64,
 }
 
-/// What has a deadline. Its order decides between equal deadlines.
+/// An item with a deadline. The derived ordering breaks ties between equal deadlines.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ExpiryItem {
     Lease(LeaseId),
     Wait(u64),
     Request(RequestId),
     LowWaterMark(u64),
-    /// In the order in which they began.
+    /// Ordered by when the delay started.
     LockDelay(u64, LockKey),
 }
 
@@ -37,21 +37,21 @@ pub(crate) struct Lease {
     pub(crate) owner: String,
     pub(crate) ttl_ms: u64,
     pub(crate) deadline: u64,
-    /// Its grant ended a wait, and it has not been renewed since.
+    /// Set if the lease was granted after a wait and has not been renewed since.
     pub(crate) needs_confirmation: bool,
-    /// How often it was renewed, as far as that is counted.
+    /// Capped at 1 at format levels that do not count renewals.
     pub(crate) renewal_count: u32,
     pub(crate) created_at: u64,
-    /// Grants of it that were ended by force.
+    /// Number of this lease's grants that were force-released.
     pub(crate) forced_releases: u64,
-    /// It ends with the first of its grants that ends.
+    /// A hold's lease ends as soon as any of its grants does.
     pub(crate) is_hold: bool,
-    /// How it was opened, if it is a session.
+    /// The command that opened the lease, if it is a session.
     pub(crate) session: Option<OpenSession>,
     pub(crate) grants: BTreeSet<u64>,
     pub(crate) waiters: BTreeSet<u64>,
     pub(crate) acquired_by: ClientIdentity,
-    /// See [`RequestBody::sender`].
+    /// See [`RequestBody::principal_id`].
     pub(crate) principal_id: Option<u64>,
 }
 
@@ -69,11 +69,11 @@ pub(crate) struct Grant {
     pub(crate) lock_delay_ms: u64,
     pub(crate) version: u64,
     pub(crate) value: Bytes,
-    /// It took the place of another grant.
+    /// Whether this grant replaced another one in a conversion.
     pub(crate) is_converted: bool,
 }
 
-/// Holders by token, waiters in queue order.
+/// The holders in token order and the waiters in queue order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Lock {
     pub(crate) holders: BTreeSet<u64>,
@@ -88,7 +88,7 @@ pub(crate) struct Waiter {
     pub(crate) acquired_by: ClientIdentity,
 }
 
-/// An acquire whose session or grant was looked up.
+/// An acquire whose session or converted grant has been resolved.
 #[derive(Debug, Clone)]
 pub(crate) struct Claim {
     pub(crate) request: RequestId,
@@ -103,14 +103,13 @@ pub(crate) struct Claim {
     pub(crate) grant_lease: GrantLease,
 }
 
-/// The lease that grants will hang on.
+/// The lease that a claim's grants will be attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GrantLease {
-    /// A lease of their own.
     Dedicated {
         ttl_ms: u64,
     },
-    /// The same, which ends with the first of its grants that ends.
+    /// A dedicated lease that ends as soon as any of its grants does.
     Hold {
         ttl_ms: u64,
     },
@@ -127,7 +126,7 @@ impl Claim {
         self.locks.iter().map(|lock| (self.namespace.clone(), lock.name.clone()))
     }
 
-    /// The lease, if it exists before the grant.
+    /// Returns the lease if it exists before the grant.
     pub(crate) fn lease(&self) -> Option<LeaseId> {
         match self.grant_lease {
             GrantLease::Dedicated { .. } | GrantLease::Hold { .. } => None,
@@ -135,7 +134,6 @@ impl Claim {
         }
     }
 
-    /// The token that it converts.
     pub(crate) fn converted_token(&self) -> Option<u64> {
         match self.grant_lease {
             GrantLease::Convert { token, .. } => Some(token),
@@ -152,22 +150,22 @@ impl Claim {
     }
 }
 
-/// What is known of a request id.
+/// The recorded state of a request ID.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestRecord {
     pub(crate) attempt: Attempt,
-    /// Another send was applied: of the same attempt while it waits, or of any after its grant.
+    /// Whether a duplicate was applied: of the same attempt while waiting, or of any attempt after the grant.
     pub(crate) resent: bool,
-    /// None: a cancel came first.
+    /// `None` if a cancel was applied first.
     pub(crate) body: Option<RequestBody>,
     pub(crate) state: RequestState,
 }
 
-/// What all sends of one request must have in common.
+/// The fields that must be identical in all sends of a request.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct RequestBody {
     pub(crate) acquire: Acquire,
-    /// The number of the caller, if it has one.
+    /// The sender's principal ID, if any.
     pub(crate) principal_id: Option<u64>,
 }
 
@@ -177,11 +175,11 @@ pub(crate) enum RequestState {
     Granted {
         first_token: u64,
     },
-    /// A try that was refused because a lock is held.
+    /// A try-lock that was denied because a lock was held.
     Held {
         retention_deadline: u64,
     },
-    /// An attempt that was refused for good.
+    /// An attempt that was permanently rejected.
     Rejected {
         outcome: Outcome,
         retention_deadline: u64,
@@ -203,7 +201,7 @@ impl RequestState {
     }
 }
 
-/// The lowest counter that a client instance has no answer for.
+/// The lowest request counter for which a client instance has no response yet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LowWaterMark {
     pub(crate) lowest_unanswered: u64,

@@ -1,4 +1,4 @@
-//! `OpenSession`, and the end of a lease by `CloseLease`.
+//! `OpenSession` and `CloseLease`.
 
 use leasehold_state_machine::{
     CloseLeaseOutcome, EventKind, LeaseId, LossReason, NAMESPACE_BYTES_MAX, OpenSession, OpenSessionOutcome, Outcome,
@@ -11,8 +11,7 @@ use crate::{Model, limit_reached};
 
 impl Model {
     pub(crate) fn open_session(&mut self, open: &OpenSession) -> Outcome {
-        // What is known of the id decides first, so that a repeated command gets the same answer after the limits have
-        // changed.
+        // Check for a known ID first, so that a duplicate gets the same outcome even after the limits have changed.
         self.expire_lease_if_due(open.session);
         if let Some(lease) = self.tables.leases.get(&open.session) {
             if lease.session.as_ref() != Some(open) || lease.principal_id != self.principal_id() {

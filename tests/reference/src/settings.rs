@@ -1,4 +1,4 @@
-//! `Found`, `Refound`, `Open`, `ShortenQuiet`, `SetLimits`, `ChangeLimits`, `SetLevel`, `RaiseCounters`.
+//! Cluster-wide commands: bootstrap, restore, the grace period, limits, the format level and the counters.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use leasehold_state_machine::{
 use crate::validate::is_invalid_text;
 use crate::{Model, invalid, limit_reached};
 
-/// What is in force for a namespace with limits of its own, and which of them these are.
+/// The effective limits of a namespace with overrides, and which of them are overridden.
 #[derive(Debug, Clone)]
 pub(crate) struct LimitOverrides {
     effective: Limits,
@@ -29,7 +29,7 @@ impl Model {
         Outcome::Founded
     }
 
-    /// Like `found`, with limits of namespaces, and closed at first.
+    /// Like `bootstrap`, but also imports namespace limits and principals, and starts the grace period.
     pub(crate) fn restore_cluster(&mut self, command: &RestoreCluster) -> Outcome {
         if !self.is_bootstrapped {
             self.bootstrap(&command.found);
@@ -59,7 +59,7 @@ impl Model {
         Outcome::Done
     }
 
-    /// The refusal of all new rights while the cluster is closed.
+    /// Returns the rejection for acquires and new sessions during the grace period.
     pub(crate) fn grace_period_rejection(&self) -> Option<Outcome> {
         self.grace_period_left_ms().map(|left_ms| Outcome::Refused(Rejection::Quiet { left_ms }))
     }
@@ -72,7 +72,7 @@ impl Model {
         Outcome::Done
     }
 
-    /// Leaves room for 2^43 numbers below 2^53.
+    /// Raises the counters to `to`, which is capped so that 2^43 more numbers fit below 2^53.
     pub(crate) fn raise_counters(&mut self, to: u64) -> Outcome {
         let to = to.min(0x1f_f800_0000_0000);
         self.next_token = self.next_token.max(to);
@@ -98,14 +98,14 @@ impl Model {
         self.set_limit_overrides(namespace, overrides).unwrap_or(Outcome::Done)
     }
 
-    /// Sets a limit of the cluster, and of the namespaces that follow it there.
+    /// Sets a limit for the cluster and for the namespaces that inherit it.
     fn set_cluster_limit(&mut self, limit: Limit, value: u64) {
         set_limit(&mut self.limits, limit, value);
         let inheriting = self.limit_overrides.values_mut().filter(|overrides| !overrides.overridden.contains(&limit));
         inheriting.for_each(|overrides| set_limit(&mut overrides.effective, limit, value));
     }
 
-    /// Replaces the limits of a namespace. Returns the refusal if there are too many such namespaces.
+    /// Replaces a namespace's overrides. Returns a rejection if too many namespaces have overrides.
     fn set_limit_overrides(&mut self, namespace: &str, overrides: LimitOverrides) -> Option<Outcome> {
         if overrides.overridden.is_empty() {
             self.limit_overrides.remove(namespace);
@@ -164,14 +164,14 @@ impl Model {
         Outcome::LimitsChanged(change.changes.iter().map(|requested| changed(requested.limit)).collect())
     }
 
-    /// Limits in force for a namespace.
+    /// Returns the effective limits of a namespace.
     #[must_use]
     pub fn limits_of(&self, namespace: &str) -> &Limits {
         self.limit_overrides.get(namespace).map_or(&self.limits, |overrides| &overrides.effective)
     }
 }
 
-/// The lowest and the highest value that a limit can be set to.
+/// Returns the minimum and maximum allowed values of a limit.
 fn allowed_range(limit: Limit) -> (u64, u64) {
     match limit {
         Limit::NameBytesMax => (64, 512),

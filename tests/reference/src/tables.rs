@@ -1,4 +1,4 @@
-//! What there is: rows in ordered maps, and every deadline in one ordered set.
+//! The model's state: rows in ordered maps, and all deadlines in one ordered set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,28 +9,29 @@ use crate::rows::{
     ExpiryItem, Grant, Lease, Lock, LockDelay, LockKey, LowWaterMark, RequestRecord, RequestState, Waiter,
 };
 
-/// The rows. The methods keep counts and deadlines in step with them; they know no rule of the lock model.
+/// The rows. The methods keep counts and deadlines consistent with them, but implement no locking rules.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tables {
     pub(crate) leases: BTreeMap<LeaseId, Lease>,
     pub(crate) grants: BTreeMap<u64, Grant>,
     pub(crate) locks: BTreeMap<LockKey, Lock>,
-    /// By number: log order.
+    /// Keyed by waiter ID, which follows log order.
     pub(crate) waiters: BTreeMap<u64, Waiter>,
     pub(crate) requests: BTreeMap<RequestId, RequestRecord>,
     pub(crate) low_water_marks: BTreeMap<u64, LowWaterMark>,
     pub(crate) lock_delays: BTreeMap<LockKey, LockDelay>,
     pub(crate) losses: Losses,
     pub(crate) lease_ends: LeaseEnds,
-    /// Leases of acquires' own that were given back.
+    /// Dedicated leases that were released.
     pub(crate) released_leases: BTreeSet<LeaseId>,
-    /// Locks with a queue: the only ones at which anybody can be waiting to go.
+    /// Locks with a non-empty queue.
     pub(crate) contended_locks: BTreeSet<LockKey>,
-    /// Locks at which something went since the last hand-over: only who awaits one of them may be able to go.
+    /// Locks that lost a holder, waiter or lock delay since waiters were last granted. Only their waiters can have
+    /// become grantable.
     pub(crate) freed_locks: BTreeSet<LockKey>,
-    /// Leases by namespace, with the waiters that will make one.
+    /// Number of leases per namespace, including waiters that will create one.
     lease_count_in: BTreeMap<String, u64>,
-    /// Locks held and awaited that may bring a lock-delay.
+    /// Number of held or requested locks that may cause a lock delay.
     potential_lock_delays: usize,
     deadlines: BTreeSet<(u64, ExpiryItem)>,
     last_waiter_id: u64,
@@ -38,13 +39,9 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    // ---- deadlines ----
-
     pub(crate) fn earliest_deadline(&self) -> Option<&(u64, ExpiryItem)> {
         self.deadlines.first()
     }
-
-    // ---- leases ----
 
     pub(crate) fn add_lease(&mut self, id: LeaseId, lease: Lease) {
         self.deadlines.insert((lease.deadline, ExpiryItem::Lease(id)));
@@ -74,8 +71,6 @@ impl Tables {
     fn decrement_lease_count(&mut self, namespace: &str) {
         *self.lease_count_in.get_mut(namespace).expect("the namespace has a lease") -= 1;
     }
-
-    // ---- grants ----
 
     pub(crate) fn add_grant(&mut self, token: u64, grant: Grant) {
         self.locks.entry(grant.lock.clone()).or_default().holders.insert(token);
@@ -112,7 +107,7 @@ impl Tables {
         self.lock(key).map_or(0, |lock| lock.queue.len())
     }
 
-    /// Forgets a lock that nobody holds or awaits.
+    /// Removes a lock that has no holders or waiters.
     fn clean_up_lock(&mut self, key: &LockKey) {
         if let Some(lock) = self.locks.get(key) {
             if lock.queue.is_empty() {
@@ -124,9 +119,7 @@ impl Tables {
         }
     }
 
-    // ---- waiters ----
-
-    /// At the end of the queues, or ahead of all. Returns its number.
+    /// Adds a waiter at the back of its queues, or at the front if `at_front` is set. Returns its ID.
     pub(crate) fn add_waiter(&mut self, waiter: Waiter, at_front: bool) -> u64 {
         self.last_waiter_id += 1;
         let waiter_id = self.last_waiter_id;
@@ -172,8 +165,6 @@ impl Tables {
         self.deadlines.insert((deadline, ExpiryItem::Wait(waiter_id)));
     }
 
-    // ---- records, marks, delays ----
-
     pub(crate) fn set_request(&mut self, id: RequestId, record: RequestRecord) {
         self.remove_request(id);
         if let Some(until) = record.state.retention_deadline() {
@@ -207,7 +198,7 @@ impl Tables {
         }
     }
 
-    /// Of two delays the longer one counts.
+    /// If the lock already has a delay, the later deadline wins.
     pub(crate) fn start_or_extend_delay(&mut self, key: &LockKey, until: u64) {
         if self.lock_delays.get(key).is_some_and(|delay| delay.until >= until) {
             return;
@@ -226,7 +217,7 @@ impl Tables {
         }
     }
 
-    /// Lock-delays that run, and those that may come.
+    /// Returns the number of active and potential lock delays.
     pub(crate) fn reserved_lock_delay_count(&self) -> usize {
         self.lock_delays.len() + self.potential_lock_delays
     }

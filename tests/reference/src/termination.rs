@@ -1,4 +1,4 @@
-//! How grants, waits and leases end.
+//! Ends grants, waits and leases.
 
 use leasehold_state_machine::{
     EndedOutcome, EventKind, FencingToken, LeaseId, LossReason, REQUEST_RETENTION_MS, RequestId,
@@ -9,13 +9,13 @@ use crate::end_records::LossRecord;
 use crate::rows::{Grant, RequestState, Waiter};
 
 impl Model {
-    /// Ends a lease with its grants in token order, then its waits in log order.
+    /// Ends a lease, its grants in token order, and then its waits in log order.
     pub(crate) fn end_lease(&mut self, id: LeaseId, reason: LossReason) {
         let Some(lease) = self.tables.leases.get(&id) else { return };
         for token in lease.grants.clone() {
             self.end_grant(token, reason, "");
         }
-        // A lease of an acquire's own has ended with its last grant.
+        // A dedicated lease has already ended with its last grant.
         let Some(lease) = self.tables.leases.get(&id) else { return };
         for waiter_id in lease.waiters.clone() {
             self.end_wait(waiter_id, reason, false);
@@ -36,15 +36,16 @@ impl Model {
         self.tables.lease_ends.record(id, reason, max);
     }
 
-    /// Whether the release of this lease is remembered. 1,024 leases share a group by their numbers. A group is
-    /// remembered until `end_records_max` more leases were made after it.
+    /// Returns whether the release of this lease is still on record. Leases are grouped by number in blocks of 1,024,
+    /// and a block is retained until `end_records_max` newer leases have been created.
     pub(crate) fn is_release_retained(&self, id: LeaseId) -> bool {
         let Ok(waiter_id) = u64::try_from(id.0) else { return false };
         let group_end = (waiter_id / 1_024 + 1) * 1_024;
         self.next_lease < group_end + self.bounds.end_records_max as u64
     }
 
-    /// A lease of an acquire's own ends with its last grant, and that of a hold with the first one that ends.
+    /// Ends a grant. A dedicated lease ends with its last grant, and a hold's lease ends as soon as any of its grants
+    /// does.
     pub(crate) fn end_grant(&mut self, token: u64, reason: LossReason, note: &str) {
         let Some(grant) = self.tables.remove_grant(token) else { return };
         let (namespace, name) = grant.lock.clone();
@@ -78,7 +79,6 @@ impl Model {
         }
     }
 
-    /// A request ends with its last grant.
     pub(crate) fn end_request_if_last_grant(&mut self, grant: &Grant, reason: LossReason) {
         let request = grant.request;
         let Some(RequestState::Granted { first_token }) =
@@ -120,7 +120,7 @@ impl Model {
         self.record_request_end(claim.request, EndedOutcome { reason, token: None });
     }
 
-    /// Records that the request has ended, unless the mark of its instance refuses the id.
+    /// Records that the request has ended, unless its ID is below the low-water mark.
     fn record_request_end(&mut self, id: RequestId, ended: EndedOutcome) {
         if self.covering_low_water_mark(id).is_some() {
             self.tables.remove_request(id);
@@ -132,7 +132,7 @@ impl Model {
         }
     }
 
-    /// The tokens that a request holds now. They all hang on one lease.
+    /// Returns the tokens that a request currently holds. They all belong to one lease.
     pub(crate) fn tokens_of(&self, request: RequestId) -> Vec<u64> {
         let Some(RequestState::Granted { first_token }) =
             self.tables.requests.get(&request).map(|record| record.state.clone())
@@ -140,7 +140,7 @@ impl Model {
             return Vec::new();
         };
         let grants = self.tables.grants.range(first_token..);
-        // A request's tokens follow one another from the first on.
+        // A request's tokens are consecutive.
         let locks = self.tables.requests[&request].body.as_ref().map_or(0, |body| body.acquire.locks.len());
         let belongs_to_request = |(_, grant): &(&u64, &Grant)| grant.request == request;
         grants

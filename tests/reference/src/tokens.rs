@@ -1,4 +1,4 @@
-//! The commands whose authority is a token: `Release`, `SetValue`, `ForceRelease`.
+//! The commands that identify a grant by its token: `Release`, `SetValue` and `ForceRelease`.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::rows::LockKey;
 use crate::validate::{InvalidFields, is_invalid_text};
 
 impl Model {
-    /// Refuses a token that was never given out, or is known as another lock's.
+    /// Rejects a token that was never issued or is known to belong to another lock.
     pub(crate) fn check_token_matches_lock(&self, key: &LockKey, token: u64) -> Result<(), Outcome> {
         let never_issued = token == 0 || token >= self.next_token;
         let belongs_to_other_lock = match self.tables.grants.get(&token) {
@@ -25,13 +25,13 @@ impl Model {
         Ok(())
     }
 
-    /// Why a token is no longer current, where remembered.
+    /// Returns why a token is no longer current, if that is still on record.
     pub(crate) fn loss_reason(&self, key: &LockKey, token: u64) -> Option<LossReason> {
         let last = self.tables.losses.get_by_lock(key).filter(|loss| loss.token == token).map(|loss| loss.reason);
         last.or_else(|| self.was_recently_released(token).then_some(LossReason::Released))
     }
 
-    /// A release is remembered through the minute of log time in which it was, and the next one. (A minute has 61 s.)
+    /// A release is retained for the rest of its 61 s period of log time, and for the next period.
     fn was_recently_released(&self, token: u64) -> bool {
         self.released_at.get(&token).is_some_and(|at| self.now / REQUEST_RETENTION_MS - at / REQUEST_RETENTION_MS <= 1)
     }
@@ -53,7 +53,7 @@ impl Model {
         }
         let requested =
             || release.locks.iter().map(|lock| ((release.namespace.clone(), lock.name.clone()), lock.token.0));
-        // All is looked up, one after the other, before anything is released.
+        // Check all tokens in order before releasing any.
         let mut outcomes = Vec::new();
         for (key, token) in requested() {
             self.expire_grant_if_due(token);
@@ -130,7 +130,7 @@ impl Model {
     }
 }
 
-/// Names are checked only for what no lock can have: a token outlives a limit that was lowered.
+/// Does not apply the configurable name limit, because a grant stays valid after that limit is lowered.
 fn validate_lock_name(namespace: &str, name: &str) -> InvalidFields {
     let mut invalid_fields = InvalidFields::default();
     invalid_fields.add_if(is_invalid_text(namespace, NAMESPACE_BYTES_MAX), "namespace");
@@ -144,7 +144,7 @@ fn validate_release(release: &Release) -> InvalidFields {
     invalid_fields.add_if(release.locks.is_empty() || release.locks.len() > RELEASES_MAX, "locks");
     let mut tokens = BTreeSet::new();
     for (index, lock) in release.locks.iter().enumerate() {
-        // A release of one lock has no list, as in the .proto.
+        // Single-lock releases use unindexed field names, as in the .proto.
         let field =
             |field: &str| if release.locks.len() == 1 { field.to_owned() } else { format!("locks[{index}].{field}") };
         invalid_fields.add_if(is_invalid_text(&lock.name, usize::MAX), field("name"));

@@ -1,10 +1,11 @@
-//! What is malformed whatever the tables hold. Which of several bad fields an answer names is left open.
+//! Validation of command fields, independent of any lock's state. If several fields are invalid, which one is reported
+//! is unspecified.
 
 use leasehold_state_machine::{Acquire, LeaseRequest, Limits, Mode, NAMESPACE_BYTES_MAX, Outcome, Rejection, Wait};
 
 use crate::{Model, invalid};
 
-/// Empty, too long, or with control characters.
+/// Returns whether `text` is empty, too long, or contains control characters.
 pub(crate) fn is_invalid_text(text: &str, bytes_max: usize) -> bool {
     text.is_empty() || text.len() > bytes_max || text.chars().any(char::is_control)
 }
@@ -13,7 +14,6 @@ pub(crate) fn is_invalid_wait(wait_ms: u64, limits: &Limits) -> bool {
     wait_ms == 0 || wait_ms > limits.wait_ms_max
 }
 
-/// Names of fields that are bad.
 #[derive(Default)]
 pub(crate) struct InvalidFields(Vec<String>);
 
@@ -26,7 +26,8 @@ impl InvalidFields {
 }
 
 impl Model {
-    /// The refusal of a command with bad fields: names the one that the log names, or the first.
+    /// Rejects a command that has invalid fields. Reports the same field as the observed outcome if that field is
+    /// invalid, and otherwise the first.
     pub(crate) fn reject_invalid_fields(&self, invalid_fields: &InvalidFields) -> Option<Outcome> {
         let observed = match &self.observed_outcome {
             Some(Outcome::Refused(Rejection::Invalid { field, .. })) => {
@@ -37,13 +38,13 @@ impl Model {
         observed.or(invalid_fields.0.first()).map(|field| invalid(field.as_str()))
     }
 
-    /// Everything that can be wrong with an acquire by itself.
+    /// Returns all invalid fields of an acquire.
     pub(crate) fn validate_acquire(&self, acquire: &Acquire) -> InvalidFields {
         let limits = self.limits_of(&acquire.namespace);
         let mut invalid_fields = InvalidFields::default();
         validate_locks(acquire, limits, &mut invalid_fields);
         if is_conversion(acquire) {
-            // A convert keeps what its grant has, and says nothing about it.
+            // A conversion inherits these fields from its grant and must not set them.
             invalid_fields.add_if(!acquire.owner.is_empty(), "owner");
             invalid_fields.add_if(!acquire.metadata.is_empty(), "metadata");
             invalid_fields.add_if(acquire.lock_delay_ms != 0, "lock_delay_ms");

@@ -1,4 +1,4 @@
-//! What readers see.
+//! The model's read-only views.
 
 use std::collections::BTreeSet;
 
@@ -12,31 +12,27 @@ use crate::end_records::LossRecord;
 use crate::rows::{Grant, LockKey, RequestState, Waiter};
 
 impl Model {
-    /// Log time.
     #[must_use]
     pub fn now(&self) -> LogTime {
         LogTime(self.now)
     }
 
-    /// Format level in force.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.level
     }
 
-    /// The token that comes next.
     #[must_use]
     pub fn next_token(&self) -> FencingToken {
         FencingToken(self.next_token)
     }
 
-    /// The lease that an acquire makes next.
     #[must_use]
     pub fn next_lease(&self) -> LeaseId {
         LeaseId(self.next_lease.into())
     }
 
-    /// The earliest deadline of anything, the end of a quiet time included.
+    /// Returns the earliest deadline, including the end of the grace period.
     #[must_use]
     pub fn earliest_deadline(&self) -> Option<LogTime> {
         let grace_period_end = self.grace_period_end.filter(|until| *until >= self.now);
@@ -49,65 +45,61 @@ impl Model {
             .map(LogTime)
     }
 
-    /// How long the cluster stays closed at least. None: it is open.
+    /// Returns the minimum time until the cluster can be opened, or `None` if it is open.
     #[must_use]
     pub fn grace_period_left_ms(&self) -> Option<u64> {
         self.grace_period_end.map(|until| (until + 1).saturating_sub(self.now))
     }
 
-    /// Every grant, in token order: its token, its namespace and name.
+    /// Iterates over the token, namespace and lock name of every grant, in token order.
     pub fn held_locks(&self) -> impl Iterator<Item = (FencingToken, &str, &str)> {
         self.tables.grants.iter().map(|(token, grant)| (FencingToken(*token), &*grant.lock.0, &*grant.lock.1))
     }
 
-    /// A grant.
     #[must_use]
     pub fn grant(&self, token: FencingToken) -> Option<HolderView> {
         self.tables.grants.get(&token.0).map(|grant| self.holder_view(token.0, grant))
     }
 
-    /// The lock that a token is remembered to have been lost by: its namespace and name.
+    /// Returns the namespace and name of the lock that an ended token belonged to, if that is still on record.
     #[must_use]
     pub fn lock_of_lost_token(&self, token: FencingToken) -> Option<(String, String)> {
         self.tables.losses.lock_of_token(token.0).cloned()
     }
 
-    /// Tokens of the grants that hang on a lease.
     pub fn tokens_of_lease(&self, lease: LeaseId) -> impl Iterator<Item = FencingToken> {
         self.tables.leases.get(&lease).into_iter().flat_map(|lease| &lease.grants).map(|token| FencingToken(*token))
     }
 
-    /// The command that opened a session which is still open.
+    /// Returns the command that opened a session, if the session is still open.
     #[must_use]
     pub fn open_session_command(&self, session: LeaseId) -> Option<&OpenSession> {
         self.tables.leases.get(&session)?.session.as_ref()
     }
 
-    /// Every lease and session, in the order of their ids.
+    /// Iterates over all leases and sessions in ID order.
     pub fn leases(&self) -> impl Iterator<Item = LeaseId> {
         self.tables.leases.keys().copied()
     }
 
-    /// Milliseconds left of a lease.
     #[must_use]
     pub fn lease_left_ms(&self, lease: LeaseId) -> Option<u64> {
         self.tables.leases.get(&lease).map(|lease| lease.deadline.saturating_sub(self.now))
     }
 
-    /// How often a lease was renewed.
     #[must_use]
     pub fn renewal_count(&self, lease: LeaseId) -> u32 {
         self.tables.leases.get(&lease).map_or(0, |lease| lease.renewal_count)
     }
 
-    /// Why a lease ended, where remembered.
+    /// Returns why a lease ended, if that is still on record.
     #[must_use]
     pub fn lease_end_reason(&self, lease: LeaseId) -> Option<LossReason> {
         let released = self.tables.released_leases.contains(&lease) && self.is_release_retained(lease);
         self.tables.lease_ends.reason(lease).or(released.then_some(LossReason::Released))
     }
 
-    /// One lock; None when nothing is known of it.
+    /// Returns `None` if the model has no state for the lock.
     #[must_use]
     pub fn lock(&self, namespace: &str, name: &str) -> Option<LockView> {
         let key = (namespace.to_owned(), name.to_owned());
@@ -133,7 +125,7 @@ impl Model {
         })
     }
 
-    /// Locks of a namespace with a holder, a waiter or a lock-delay, in name order.
+    /// Returns a namespace's locks that have a holder, a waiter or a lock delay, in name order.
     #[must_use]
     pub fn locks(&self, namespace: &str) -> Vec<LockView> {
         let keys: BTreeSet<&LockKey> = self.tables.locks.keys().chain(self.tables.lock_delays.keys()).collect();
@@ -141,11 +133,11 @@ impl Model {
     }
 
     pub(crate) fn delay_left_ms(&self, key: &LockKey) -> u64 {
-        // It runs until its last millisecond is over.
+        // The delay includes its last millisecond.
         self.tables.lock_delays.get(key).map_or(0, |delay| (delay.until + 1).saturating_sub(self.now))
     }
 
-    /// The holders that a refusal lists.
+    /// Returns the holders to list in the outcome of a denied try-lock.
     pub(crate) fn listed_holders(&self, key: &LockKey) -> Vec<HolderView> {
         let holders = self.tables.holders(key).take(HOLDER_LIST_LEN_MAX);
         holders
@@ -190,7 +182,6 @@ impl Model {
         LossView { token: FencingToken(*token), reason: *reason, note: note.clone(), ago_ms: self.now - at }
     }
 
-    /// One session.
     #[must_use]
     pub fn session(&self, id: LeaseId) -> Option<SessionView> {
         let lease = self.tables.leases.get(&id)?;
@@ -214,7 +205,7 @@ impl Model {
         })
     }
 
-    /// Whether a token is current.
+    /// Returns whether a token is current, has ended, or is invalid for this lock.
     #[must_use]
     pub fn check_token(&self, namespace: &str, name: &str, token: FencingToken) -> TokenView {
         let key = (namespace.to_owned(), name.to_owned());
@@ -232,7 +223,7 @@ impl Model {
         }
     }
 
-    /// What became of a request. A request that was refused has had no effect, so it is unknown here.
+    /// Returns the status of a request. A rejected request has had no effect, so it is reported as unknown.
     #[must_use]
     pub fn request(&self, id: RequestId) -> RequestView {
         let Some(record) = self.tables.requests.get(&id) else { return RequestView::Unknown };

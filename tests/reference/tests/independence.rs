@@ -1,8 +1,8 @@
-//! The model is only useful as a second reading of the description. So it uses the types of the state machine, and none
-//! of its logic.
+//! The model is only useful as an independent implementation of the specification. It may use the state machine's
+//! types, but none of its logic.
 #![allow(clippy::unwrap_used)]
 
-/// Words of the state machine's own logic.
+/// Source patterns that indicate a call into the state machine's logic.
 const FORBIDDEN_PATTERNS: &[&str] = &[
     "StateMachine",
     ".is_compatible_with(",

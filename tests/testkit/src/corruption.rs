@@ -42,7 +42,6 @@ impl DataFile {
     }
 }
 
-/// A kind of file corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Corruption {
     /// The last bytes are missing, as after an interrupted write.

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 /// Total time of all CPUs since boot, in clock ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CpuTicks {
-    /// Idle and busy time.
+    /// Sum of idle and busy time.
     pub(crate) total: u64,
     /// Includes time stolen by the hypervisor.
     pub(crate) busy: u64,

@@ -82,7 +82,7 @@ fn reports_enough_grants(line: &str) -> bool {
     line.strip_prefix("granted ").and_then(|count| count.parse::<u64>().ok()).is_some_and(|count| count >= GRANTS_MIN)
 }
 
-/// Slow (over 5 s): a short run with real faults.
+/// Takes longer than 5 s: it runs real client processes and kills one of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_of_killed_client_passes_checker() -> Result<()> {
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
@@ -117,7 +117,7 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     Ok(())
 }
 
-/// Slow (over 5 s): a short run with real faults.
+/// Takes longer than 5 s: it runs real client processes and kills one of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn competing_clients_record_non_overlapping_holds() -> Result<()> {
     let cluster = Cluster::start(ClusterOptions::default()).await?;

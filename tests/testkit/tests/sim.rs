@@ -1,5 +1,5 @@
-//! The simulation repeats itself, finds nothing in a few seeds, and finds what it is there for when a promise of the
-//! environment is broken.
+//! Tests that the simulation is deterministic, that a few seeds pass, and that it detects violations when an assumption
+//! about the environment is broken.
 
 use std::process::{Command, Output};
 
@@ -14,12 +14,12 @@ fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
     Ok((output, serde_json::from_str(&text)?))
 }
 
-/// Every problem of every seed, in one text.
+/// Returns the problems of all failed seeds as one string.
 fn problems(summary: &Value) -> String {
     summary["broken"].to_string()
 }
 
-/// Takes longer than 5 s: whole simulated runs, each twice.
+/// Takes longer than 5 s: runs several full simulations, each twice.
 #[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {
     let (output, summary) = run_sim(&["--seeds", "6", "--seed", "1", "--steps", "8000"]).unwrap();
@@ -33,7 +33,7 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
     assert!(changes.len() >= 4, "clients are let in, revoked, get other tokens, and need them: {summary}");
 }
 
-/// Takes longer than 5 s: whole simulated runs, until one of them breaks.
+/// Takes longer than 5 s: runs full simulations until one fails.
 #[test]
 fn excessive_clock_drift_is_detected() {
     let (output, summary) =
@@ -45,7 +45,7 @@ fn excessive_clock_drift_is_detected() {
     assert!(problems.contains("C11 (log time is monotonic and never ahead of real time)"), "{problems}");
 }
 
-/// Takes longer than 5 s: whole simulated runs, until one of them breaks.
+/// Takes longer than 5 s: runs full simulations until one fails.
 #[test]
 fn disks_that_drop_syncs_are_detected() {
     let (output, summary) =
@@ -54,7 +54,7 @@ fn disks_that_drop_syncs_are_detected() {
     assert!(problems(&summary).contains("was acknowledged"), "{summary}");
 }
 
-/// Takes longer than 5 s: whole simulated runs.
+/// Takes longer than 5 s: runs several full simulations.
 #[test]
 fn disk_pause_does_not_change_leader() {
     let args = ["--seeds", "4", "--seed", "1", "--once", "--fixed-members", "--only", "disk-pause"];
@@ -73,7 +73,7 @@ fn high_latency_cluster_keeps_its_leader() {
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
-/// In both, a node sends a command twice and the second copy is refused: a release in 746, a revocation in 801.
+/// In both seeds, a node sends a command twice and the duplicate is rejected: a release in 746, a revocation in 801.
 #[test]
 fn rejected_resend_does_not_hide_effect_of_first_send() {
     for seed in ["746", "801"] {
@@ -82,7 +82,8 @@ fn rejected_resend_does_not_hide_effect_of_first_send() {
     }
 }
 
-/// Level 3 applies holds as the builds did that had these bugs. The seed has no access tokens, so it has the client.
+/// Format level 3 applies holds like the older builds that had these bugs. This seed uses no access tokens, so it
+/// includes the hold client.
 #[test]
 fn hold_violations_at_format_level_3_are_detected() {
     let base_args = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
@@ -93,7 +94,7 @@ fn hold_violations_at_format_level_3_are_detected() {
     }
 }
 
-/// Takes longer than 5 s: whole simulated runs, each twice.
+/// Takes longer than 5 s: runs several full simulations, each twice.
 #[test]
 fn websocket_holds_keep_guarantees_under_faults() {
     let (output, summary) = run_sim(&["--seeds", "2", "--seed", "1", "--steps", "8000", "--websocket"]).unwrap();

@@ -119,7 +119,8 @@ async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
     fs::write(dir.path().join("lockstore.yaml"), component_yaml(&cluster)?)?;
     let [grpc, http] = [free_port()?.to_string(), free_port()?.to_string()];
     let mut command = daprd.command();
-    // Use the app id that applies without a sidecar, where the application does not identify itself.
+    // Use the default app id, which the nodes also assume when an application connects without a sidecar and does not
+    // identify itself.
     command.args(["--app-id", "default", "--dapr-grpc-port", &grpc, "--dapr-http-port", &http]);
     command.args(["--placement-host-address", "", "--scheduler-host-address", "", "--enable-metrics=false"]);
     command.arg("--resources-path").arg(dir.path()).env("DAPR_HOST_IP", "127.0.0.1");

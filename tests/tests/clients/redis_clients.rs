@@ -32,7 +32,8 @@ struct Library {
     name: &'static str,
     runner: Launcher,
     behavior_args: Vec<String>,
-    /// Arguments of the contention program. `None` if the library only contends with itself.
+    /// Arguments of the contention program. `None` if the library does not take part in the cross-library contention
+    /// tests.
     contention_args: Option<Vec<String>>,
 }
 
@@ -48,7 +49,7 @@ impl Library {
         Self { name, runner, behavior_args: vec!["behaviours".into()], contention_args: Some(vec!["contend".into()]) }
     }
 
-    /// Returns the arguments that run the behaviors that depend on a policy.
+    /// Returns the arguments that run the tests of policy-gated features.
     fn policy_args(&self) -> Vec<String> {
         let mut arguments = self.behavior_args.clone();
         arguments.retain(|argument| argument != "behaviours");

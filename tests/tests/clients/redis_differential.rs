@@ -286,7 +286,7 @@ const RAW_INPUTS: &[&str] = &[
     "",
 ];
 
-/// Frames with invalid lengths. A node's error extends that of Redis with the limit.
+/// Frames with invalid lengths. A node returns the same error as Redis, with the limit appended.
 const INVALID_LENGTHS: &[&str] = &["*3000000000\r\n", "*1\r\n$2000000000\r\n", "*1\r\n$x\r\n", "*1\r\n$-5\r\n"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -77,7 +77,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     for id in [1, 2] {
         new.node_mut(id).start()?;
     }
-    // The cluster stays closed for as long as node 3 has not joined.
+    // The cluster does not serve requests until node 3 has joined.
     let is_waiting_for_node =
         || async { readyz(&new, 1).filter(|response| response.contains("once these nodes in --peers have joined: 3")) };
     let readiness = eventually(CLUSTER_TIMEOUT, "the nodes say when the cluster opens", is_waiting_for_node)

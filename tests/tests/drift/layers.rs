@@ -36,7 +36,7 @@ const FRONTEND: Layers = &[
     &["bench_support", "fuzzing"],
 ];
 
-/// The top-level names that `source` refers to. `depth` is the length of its module path.
+/// Returns the top-level names that `source` refers to. `depth` is the length of its module path.
 fn referenced_modules(source: &str, depth: usize) -> Vec<String> {
     let code: String = source.lines().filter_map(|line| line.split("//").next()).collect();
     let code = code.replace(&"super::".repeat(depth), "crate::");

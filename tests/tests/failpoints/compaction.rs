@@ -7,7 +7,7 @@ use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
 
 use super::harness::{Harness, choose_effects, frequent_snapshot_options, report_failpoint};
 
-/// Larger than the file is allowed to be for only a few rows.
+/// Large enough to trigger compaction of a checkpoint that has only a few rows.
 const INFLATED_FILE_BYTES: u64 = 80 << 20;
 
 pub(crate) const CASES: [&str; 3] =

@@ -12,7 +12,7 @@ use super::virtual_client::{
 };
 use super::worker::SharedState;
 
-/// A namespace's limit on the number of locks in one acquire.
+/// The default limit on the number of locks in one acquire.
 const LOCKS_PER_ACQUIRE_MAX: usize = 64;
 
 pub(crate) struct BusyLockHolder {

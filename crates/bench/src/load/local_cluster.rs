@@ -12,7 +12,7 @@ pub(crate) const NODES: u64 = 3;
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns options that put the nodes' data under `parent`, or in the system's temporary directory.
+/// Returns options that put the nodes' data under `parent_dir`, or in the system's temporary directory.
 pub(crate) fn cluster_options(parent_dir: Option<&Path>) -> LocalClusterOptions<'_> {
     LocalClusterOptions {
         dir_prefix: "leasehold-bench-",

@@ -41,7 +41,7 @@ use worker::{ContendedLock, SharedState, Worker, WorkerMode};
 
 /// Timeout for the prepare and cleanup phases, excluding the time allowed for extra locks.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The phase timeout is extended by one second for this many extra locks.
+/// Assumed rate at which extra locks are acquired or released. Used to extend the phase timeout.
 const EXTRA_LOCKS_PER_SECOND: usize = 1_000;
 /// Time allowed for in-flight operations to finish at the end of a run, in addition to the longest wait.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

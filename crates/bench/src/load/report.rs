@@ -176,7 +176,6 @@ pub(crate) fn percentile_series(name: &str, histogram: &Histogram<u64>) -> Serie
     Series { name: name.to_owned(), points: PLOTTED_PERCENTILES.iter().enumerate().map(point).collect() }
 }
 
-/// Returns the axis labels for the plotted percentiles.
 pub(crate) fn percentile_labels() -> Vec<String> {
     PLOTTED_PERCENTILES.iter().map(|percentile| format!("p{percentile}")).collect()
 }

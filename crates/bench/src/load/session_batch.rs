@@ -31,7 +31,6 @@ pub(crate) struct SessionPlan {
     pub(crate) batch_count: usize,
 }
 
-/// Returns the number of sessions per batch.
 pub(crate) fn batch_size(sessions: usize, connections: usize) -> usize {
     sessions.div_ceil(BATCHES_PER_CONNECTION * connections.max(1)).clamp(1, BATCH_SIZE_MAX)
 }
@@ -41,7 +40,6 @@ pub(crate) struct SessionBatch {
     /// Index of this batch, used to stagger renewals.
     index: usize,
     sessions: Vec<String>,
-    /// Number of sessions that are open.
     open_count: usize,
     is_prepared: bool,
     renew_at: Option<Moment>,
@@ -69,7 +67,7 @@ impl SessionBatch {
         Operation::Renew(RenewRequest { leases, all_or_nothing: false })
     }
 
-    /// Returns the renewal if it is due, and otherwise the time of the next check.
+    /// Returns a step that sends the renewal if it is due, or that waits until the next check otherwise.
     fn renew_if_due(&mut self, now: Moment) -> Step {
         let renew_at = *self.renew_at.get_or_insert_with(|| {
             let position = u32::try_from(self.index).unwrap_or(0);

@@ -54,8 +54,8 @@ pub(crate) struct StepContext<'a> {
 }
 
 pub(crate) trait VirtualClient: Send {
-    /// Returns the client's next action. Called at the start of a phase, for every response, and when a [`Step::At`]
-    /// timer fires.
+    /// Returns the client's next action. Called at the start of a phase, for every response, and when a
+    /// [`Step::WaitUntil`] timer fires.
     ///
     /// A call without a response while an operation is in flight means that the operation failed. Errors are counted
     /// elsewhere, so the client only needs to resend it.

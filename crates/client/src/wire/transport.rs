@@ -183,7 +183,7 @@ fn batch_into_frames(mut operations: mpsc::Receiver<Operation>) -> impl futures_
     })
 }
 
-/// Returns how many of the leading operations fit in one frame, and at least 1.
+/// Returns how many of the leading operations fit in one frame. The result is at least 1.
 fn count_fitting_in_frame(operations: &[Operation]) -> usize {
     let mut bytes = 0;
     let fits = |operation: &&Operation| {

@@ -90,8 +90,8 @@ impl Applier {
             io::Error::new(io::ErrorKind::InvalidData, format!("log entry {}: {error}", entry.index))
         })?;
         if batch.stamped_by == entry.leader {
-            // Must precede the apply, which advances `now`: time beyond the clock's bound has to be dropped
-            // permanently.
+            // Record the quorum contact before the entry advances `now`. Otherwise the clock would catch up on time
+            // that it must drop permanently.
             let (now, pending) = (self.published.now(), self.published.earliest_deadline().is_some());
             let mut clock = self.published.log_clock.leader.lock();
             // Ignore a clock that is still running from an earlier leadership.

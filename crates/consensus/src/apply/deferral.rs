@@ -16,7 +16,7 @@ const SCATTERED_PER_SECOND_MIN: u32 = 1_000;
 /// that a burst on an idle node is detected.
 const WINDOW_MIN: Duration = Duration::from_millis(300);
 const WINDOW_MAX: Duration = Duration::from_secs(2);
-/// Delay between the last deferred changes and the catch-up. Their ended requests have expired by then.
+/// Delay between the last deferred changes and the catch-up. The ended requests in those changes have expired by then.
 const CATCH_UP_DELAY: Duration = Duration::from_millis(REQUEST_RETENTION_MS + 10_000);
 /// Maximum number of snapshot rows that are written directly to the checkpoint. This many take about a second.
 const DIRECT_INSTALL_ROWS_MAX: u64 = 100_000;

@@ -16,8 +16,8 @@ pub(crate) const QUORUM_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// The current leader's log time, in µs.
 ///
 /// The clock starts once the leader has applied an entry with its own leader id. Its initial value is the applied `now`
-/// plus the time tracked by [`super::unwritten_time`]. It advances with the monotonic clock at rate `1 − drift_max`
-/// while the leader has a quorum, and is never more than `max_step` ahead of the applied `now`.
+/// plus the time tracked by [`super::unwritten_time`]. While the leader has a quorum, it advances with the monotonic
+/// clock, slowed by `drift_max_ppm`. It is never more than `LOG_TIME_STEP_MS_MAX` ahead of the applied `now`.
 ///
 /// All other time is dropped permanently, so that an outage does not count against holders. Catching up would expire a
 /// lease early if it was granted while the clock was stalled.
@@ -86,8 +86,8 @@ impl LeaderClock {
         }
     }
 
-    /// Returns the reading at `real_time` in µs of log time, capped at `applied + max_step`. Dropped time is only
-    /// counted if `has_deadlines` is set, because log time normally does not advance in an idle cluster.
+    /// Returns the reading at `real_time` in µs of log time, capped at `LOG_TIME_STEP_MS_MAX` after `applied`. Dropped
+    /// time is only counted if `has_deadlines` is set, because log time normally does not advance in an idle cluster.
     fn advance(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) -> Option<u64> {
         let running = self.running.as_ref()?;
         let real_time = real_time.min(running.last_quorum_at + QUORUM_SILENCE_MAX);

@@ -17,8 +17,8 @@ pub(crate) enum VoterStatus {
 impl VoterStatus {
     /// Derives the status from the committed and the latest membership in the log.
     ///
-    /// `has_voted` is needed because the log alone does not show whether the directory was ever a voter: the leader may
-    /// have replicated the very membership that removes it.
+    /// The flag from the identity file is needed because the log alone does not show whether the directory was ever a
+    /// voter: the leader may have replicated the very membership that removes it.
     pub(crate) fn from_memberships(
         identity: Identity,
         has_voted: bool,

@@ -138,7 +138,7 @@ impl DivergenceDetector {
 
     /// Returns this node's recorded hashes, plus the hash at its last applied entry.
     fn own_hashes(&self) -> StateHashesByIndex {
-        // The order matters, because hashes are recorded while the state is locked.
+        // Lock order: the state first, then `state_hashes`, as when a snapshot is installed.
         let current = self.published.current_hash();
         let mut states = self.published.state_hashes.lock().all();
         states.extend(current);

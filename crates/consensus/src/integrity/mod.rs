@@ -5,8 +5,8 @@
 //! Raft assumes that a node never loses a vote or an entry that it has acknowledged. Wiping or rolling back a data
 //! directory breaks that assumption, so a restarted node goes through these steps:
 //!
-//! 1. If an earlier run left a stop marker in the data directory (`storage::marker`), the node does not start. After a
-//!    log conflict, it instead sets its data aside and starts with an empty directory.
+//! 1. If an earlier run left a stop marker in the data directory (`storage::stop_marker`), the node does not start.
+//!    After a log conflict, it instead sets its data aside and starts with an empty directory.
 //! 2. An empty directory never votes as the old member. It joins under a new Raft id and votes once the leader has
 //!    promoted it (`cluster`).
 //! 3. Otherwise the node rejects all vote requests, and does not campaign, until it has queried the other members once

@@ -29,7 +29,8 @@ use crate::transport::Transport;
 use crate::types::runtime::spawn;
 use crate::types::{Vote, node_number};
 
-/// An exiting process may still accept connections briefly after its first connection breaks.
+/// The number of probes after a broken stream. An exiting process may still accept connections briefly after its first
+/// connection breaks.
 const PROBES_MAX: u32 = 5;
 /// The number of missed heartbeats after which a follower probes the leader.
 const MISSED_HEARTBEATS_MAX: u32 = 3;
@@ -73,7 +74,6 @@ impl FailoverHandle {
         this
     }
 
-    /// Reports that a stream from the leader broke.
     pub(crate) fn notify_stream_broken(&self) {
         self.stream_broken.notify_one();
     }

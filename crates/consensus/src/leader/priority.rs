@@ -24,7 +24,7 @@ impl Leadership {
         *self.manual_transfer_term.lock() = Some(from.leader_id.term.election_count() + 1);
     }
 
-    /// A node that became the leader through a manual transfer ignores priorities for that term.
+    /// Returns whether this node became the leader through a manual transfer. It then ignores priorities for that term.
     pub(crate) fn suspends_priorities(&self) -> bool {
         let term = *self.manual_transfer_term.lock();
         term == Some(self.term()) && self.role() == Role::Leader

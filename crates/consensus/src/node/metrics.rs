@@ -34,7 +34,7 @@ pub struct NodeMetrics {
     pub level: u32,
     /// The highest format level that this node supports.
     pub level_max: u32,
-    /// The sizes of the state's contents.
+    /// The sizes of the state's collections.
     pub sizes: TableSizes,
     /// Statistics on the entries that this node has committed as the leader.
     pub stats: ApplyStats,

@@ -123,8 +123,7 @@ impl PeerService {
         Ok(())
     }
 
-    /// Records that an existing cluster has contacted this empty node under the identity of a data directory that it
-    /// has lost.
+    /// Records the sender if this node has no data and the message is addressed to one of its earlier data directories.
     fn record_contacting_member(&self, own: Identity, from: PeerId, to: PeerId, metadata: &MetadataMap) {
         let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
         if let Some(address) = address

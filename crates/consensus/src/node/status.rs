@@ -71,7 +71,7 @@ pub struct NodeState {
     pub secrets: Vec<String>,
     /// The node's round trips and clock skew. Empty if not reported.
     pub measurements: Measurements,
-    /// Leadership returns to the healthy voter with the highest priority.
+    /// The node's leader priority. Leadership returns to the healthy voter with the highest one.
     pub leader_priority: u32,
     /// Whether the node became the leader through a manual transfer, and therefore ignores leader priorities.
     pub suspends_priorities: bool,
@@ -94,7 +94,7 @@ pub enum Readiness {
 
 impl NodeState {
     /// Returns the percentage of the log that a joining node has applied, or `None` if the node is not joining. `last`
-    /// is the reporting node's last log index.
+    /// is the highest index that any node has applied.
     #[must_use]
     pub fn catch_up_percent(&self, last: u64) -> Option<u32> {
         (self.is_up && !self.is_voter).then(|| percent(self.applied, last))

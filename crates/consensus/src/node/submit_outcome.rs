@@ -13,7 +13,7 @@ pub enum SubmitOutcome {
     /// The outcome accounts for all attempts.
     Certain(Outcome),
     /// The last attempt had no effect, or only a partial one, and an earlier attempt may have been applied. The caller
-    /// must either determine what that attempt did, or return [`SubmitError::FateUnknown`].
+    /// must either determine what that attempt did, or return [`SubmitError::OutcomeUnknown`].
     Ambiguous(Outcome),
 }
 
@@ -23,7 +23,7 @@ impl SubmitOutcome {
         if in_doubt && may_hide_earlier_effect(&outcome) { Self::Ambiguous(outcome) } else { Self::Certain(outcome) }
     }
 
-    /// Returns the outcome, or [`SubmitError::FateUnknown`] if it is ambiguous.
+    /// Returns the outcome, or [`SubmitError::OutcomeUnknown`] if it is ambiguous.
     pub fn into_certain(self) -> Result<Outcome, SubmitError> {
         match self {
             Self::Certain(outcome) => Ok(outcome),

@@ -51,7 +51,6 @@ use crate::types::{Member, TypeConfig, Vote, node_number};
 /// The timeout for an outstanding append. It is extended while the peer still responds to heartbeats, because a busy
 /// follower's disk is slower than a heartbeat.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// The minimum timeout for a vote request.
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// The timeout for sending one snapshot chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -20,7 +20,6 @@ const FORMAT: u32 = 1;
 /// The long-lived state of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
-    /// The id of the cluster.
     pub cluster: ClusterId,
     /// Creation time, in seconds since the Unix epoch.
     pub time: u64,
@@ -41,7 +40,7 @@ pub struct Backup {
     pub limit_overrides: BTreeMap<String, BTreeMap<Limit, u64>>,
     /// The clusters that this cluster replaced.
     pub replaced: Vec<ReplacedCluster>,
-    /// The principals and their permissions. Timestamps and passwords from config files are not saved.
+    /// The principals and their permissions. Timestamps are not saved, nor are passwords from config files.
     pub access: Vec<AccessEntry>,
     /// Whether every request requires an access token.
     pub access_required: bool,
@@ -50,7 +49,6 @@ pub struct Backup {
 /// The reason why a file cannot be used as a backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// The file is empty.
     #[error("the file is empty: the `leasehold cluster backup` command may have failed")]
     Empty,
     /// The file does not start with the backup header.
@@ -188,7 +186,6 @@ impl Backup {
         self.members.values().chain(&self.other_addresses)
     }
 
-    /// Serializes the backup.
     #[must_use]
     pub fn to_text(&self) -> String {
         // Limits set before `ChangeLimits` existed may be out of range.

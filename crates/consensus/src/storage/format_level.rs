@@ -52,7 +52,6 @@ impl LevelGuard {
         self.check(level, || format!("{subject} {}", path.display()))
     }
 
-    /// Returns the first rejection, if any.
     pub(crate) fn first_rejection(&self) -> Option<UnsupportedLevel> {
         self.first_rejection.lock().clone()
     }

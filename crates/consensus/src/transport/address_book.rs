@@ -52,7 +52,7 @@ struct PeerAddresses {
 }
 
 impl AddressBook {
-    /// `past` lists addresses that nodes are known to have used.
+    /// Creates an address book. `past_addresses` lists addresses that nodes are known to have used.
     pub(crate) fn new(own_address: String, configured: BTreeMap<u64, String>, past_addresses: Vec<String>) -> Self {
         let past_addresses = PastAddresses::new(past_addresses);
         configured.values().chain([&own_address]).for_each(|address| past_addresses.record(address));
@@ -118,7 +118,7 @@ impl AddressBook {
         *self.contacting_member.lock() = Some(format!("{node}={address}"));
     }
 
-    /// Returns that member, if any, in the configuration syntax `NUMBER=ADDRESS`.
+    /// Returns the member recorded by `record_contacting_member`, if any, in the configuration syntax `NUMBER=ADDRESS`.
     pub(crate) fn contacting_member(&self) -> Option<String> {
         self.contacting_member.lock().clone()
     }

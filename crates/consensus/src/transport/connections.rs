@@ -41,8 +41,8 @@ pub(crate) const TO_HEADER: &str = "leasehold-to";
 /// The sender's peer address.
 pub(crate) const ADDRESS_HEADER: &str = "leasehold-address";
 
-/// Marks an append stream as carrying heartbeats, whose responses do not reflect the state of the log. See
-/// `raft::heartbeats`.
+/// Marks an append stream as carrying heartbeats, whose responses do not wait for the log to be synced. See
+/// `raft::compat::heartbeat_sync`.
 pub(crate) const HEARTBEATS_HEADER: &str = "leasehold-heartbeats";
 
 /// Each purpose has its own connection, so that snapshots do not delay appends, and neither delays votes or heartbeats.
@@ -111,7 +111,7 @@ impl Transport {
         self.dialer.hosts().known()
     }
 
-    /// Describes the credentials that this node presents and trusts.
+    /// Returns the public names of the secrets that this node currently trusts.
     pub(crate) fn secrets(&self) -> Vec<String> {
         self.dialer.present_secrets()
     }

@@ -1,4 +1,4 @@
-//! Conversions between the peer protocol and openraft's types or a node's role.
+//! Conversions to and from the protobuf messages of the peer protocol.
 
 use bytes::Bytes;
 use leasehold_proto::peer as pb;

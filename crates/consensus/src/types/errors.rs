@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_state_machine::Denial;
 
-/// The reason why a command has no known outcome.
+/// An error from submitting a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// No leader could be reached in time. The command was not applied and never will be.
@@ -16,7 +16,7 @@ pub enum SubmitError {
         /// The cause, if known.
         reason: Option<Arc<str>>,
     },
-    /// This node is not yet a member of its cluster. The command was not applied and never will be.
+    /// This node is lagging or is not yet a member of its cluster. The command was not applied and never will be.
     #[error("this node is not ready: {reason}; nothing was done")]
     NotReady {
         /// The condition that the node is waiting for.
@@ -25,7 +25,7 @@ pub enum SubmitError {
     /// Too many commands are pending. The command was not applied and never will be.
     #[error("too many commands are pending (limit: {pending}), so this request would time out; nothing was done")]
     Busy {
-        /// The number of pending commands.
+        /// The limit on pending commands.
         pending: usize,
     },
     /// This node was partitioned for longer than the request's timeout, so it computed the deadline from a stale log
@@ -58,7 +58,6 @@ pub enum SubmitError {
         /// The cluster's current level.
         level: u32,
     },
-    /// The node is stopping.
     #[error("this node is stopping")]
     Stopping,
 }
@@ -80,7 +79,6 @@ pub enum ReadError {
         /// The condition that the node is waiting for.
         reason: String,
     },
-    /// The node is stopping.
     #[error("this node is stopping")]
     Stopping,
 }

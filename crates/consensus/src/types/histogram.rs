@@ -46,7 +46,6 @@ pub(crate) struct Histogram {
 }
 
 impl Histogram {
-    /// Records the time elapsed since `started_at`.
     pub(crate) fn record_since(&self, started_at: Instant) {
         self.record(now().saturating_duration_since(started_at));
     }

@@ -1,8 +1,8 @@
 //! Raft ids, and the node numbers that operators assign.
 //!
 //! An initial member uses its node number as its Raft id. A data directory that joins later gets a new id, composed of
-//! 2^52, 42 bits of its incarnation, and the node number. Such an id needs no coordination, encodes the node number,
-//! and is exactly representable as a JSON number.
+//! a flag bit (2^52), 42 bits of its incarnation, and the node number. Such an id needs no coordination, encodes the
+//! node number, and is exactly representable as a JSON number.
 
 use crate::types::RaftId;
 

@@ -15,7 +15,7 @@ use crate::types::runtime::Runtime;
 
 /// Identifies one data directory, and is never reused for another. See `types::ids`.
 pub(crate) type RaftId = u64;
-/// Identifies a leader by its term and Raft id, as a log time stamp does. Comparing the two shows whether an entry was
+/// Identifies a leader by its term and Raft id, like `LeaderStamp`. Comparing the two shows whether an entry was
 /// stamped by the leader that wrote it.
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<Term, RaftId>;
 pub(crate) type LogId = openraft::impls::LogId<LeaderId>;

@@ -29,8 +29,8 @@ async fn commit_tick(cluster: &Cluster) -> u64 {
     }
 }
 
-/// The leader gets no responses from its followers. The real-time measurements enclose the compared interval, so that a
-/// busy machine cannot fail the test.
+/// The leader gets no responses from its followers. Real time is measured over a slightly longer interval than the lost
+/// TTL, so that a busy machine cannot fail the test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let partition = watch::Sender::new(false);

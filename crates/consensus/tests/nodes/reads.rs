@@ -9,7 +9,8 @@ use tokio::task::block_in_place;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
-/// These grants take much longer than a read that only waits for the leader.
+/// The number of grants made while the read is pending. Together they take much longer than a read that only waits for
+/// the leader.
 const CONCURRENT_GRANTS: usize = 20;
 
 /// The round that confirms a read index also carries the commit index, so a follower has usually applied it when the

@@ -249,7 +249,7 @@ async fn idle_high_latency_cluster_keeps_its_leader() {
     let stable = async {
         loop {
             let before = cluster.running[&1].status().await;
-            // The sleep is the test: no election may start during it.
+            // No election may start during this sleep.
             tokio::time::sleep(2 * STABLE_PERIOD).await;
             let after = cluster.running[&1].status().await;
             if before.leader.is_some() && (before.leader, before.term) == (after.leader, after.term) {

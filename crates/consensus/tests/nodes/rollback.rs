@@ -39,7 +39,7 @@ async fn token_is_not_reused_after_rollback() {
     assert!(next > last, "{next} after {last}");
 }
 
-/// Nodes running an older build could not apply such an entry.
+/// Nodes running an older build could not apply the command that raises the counters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_does_not_advance_counters_below_required_level() {
     let (last, next) = tokens_around_rollback(LEVEL_RAISE_COUNTERS - 1).await;

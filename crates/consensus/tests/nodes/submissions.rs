@@ -22,7 +22,7 @@ fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
     commands.filter(|command| command["operation"].get(operation).is_some()).collect()
 }
 
-/// A cancel is retried until the current leader responds, and it matters most when it is late.
+/// A cancel is retried until the current leader responds. A deadline would reject late cancels, which matter most.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancel_is_logged_without_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
@@ -119,9 +119,9 @@ async fn batched_submission_times_out_without_quorum() {
     assert!(matches!(result, Err(SubmitError::OutcomeUnknown | SubmitError::NoLeader { .. })), "{result:?}");
 }
 
-/// The follower keeps receiving heartbeats from that leader.
+/// The follower keeps receiving heartbeats from the leader that has lost its quorum.
 ///
-/// Takes longer than 5 s: the leader must detect that it has lost its quorum.
+/// Takes longer than 5 s: the leader must detect the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_reports_no_leader_when_leader_loses_quorum() {
     let mut cluster = Cluster::start(5, Tuning::default()).await;

@@ -22,7 +22,7 @@ use crate::auth::{QuotaClass, TOKEN_HEADER, bearer_token, find_token, principal_
 use crate::calls::CallHandler;
 use crate::quota::Reservation;
 
-/// Number of initial requests per connection that bypass the queue, so that health probes succeed regardless of the
+/// Number of initial requests per connection that are not throttled, so that health probes succeed regardless of the
 /// backlog.
 const UNTHROTTLED_REQUESTS: usize = 2;
 /// An unauthenticated connection is closed if its open calls exceed this number plus the number of anonymous leases.
@@ -41,7 +41,6 @@ impl Drop for OpenCallGuard {
     }
 }
 
-/// Wraps all routes in the gate middleware.
 pub(crate) fn with_gate(routes: Router, calls: &Arc<CallHandler>) -> Router {
     routes.layer(from_fn_with_state(Arc::clone(calls), throttle_unauthenticated))
 }

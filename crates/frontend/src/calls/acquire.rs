@@ -89,7 +89,7 @@ pub(crate) fn acquire_call_label(message: &v1::AcquireRequest) -> &'static str {
     if message.wait_ms.is_some() { "acquire_wait" } else { "acquire" }
 }
 
-/// The first thing to complete for a waiting acquire: its command or its wait.
+/// Indicates whether the command or the wait of a waiting acquire completed first.
 enum AcquireProgress {
     Outcome(Result<Outcome, SubmitError>),
     WaitEnd(WaitEnd),
@@ -248,7 +248,7 @@ impl CallHandler {
             AcquireProgress::Outcome(Ok(Outcome::Ended(ended))) => waits::wait_end_from_outcome(ended),
             AcquireProgress::Outcome(outcome) => return self.response_for_outcome(outcome, guard, &client),
             // The grant may stem from a copy of this request sent through another node. That node may abandon the grant
-            // unless this copy is in the log too, so wait for its outcome.
+            // unless this copy is in the log too, so wait for the outcome of this copy.
             AcquireProgress::WaitEnd(end @ WaitEnd::Granted(_)) => match guard.wait_for_outcome().await {
                 None | Some(Ok(Outcome::Queued(_) | Outcome::Granted(_))) => end,
                 Some(outcome) => return self.response_for_outcome(outcome, guard, &client),

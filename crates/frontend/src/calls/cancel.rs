@@ -96,7 +96,7 @@ impl CancelJob {
     }
 
     /// Returns whether the state machine can verify that no other copy of the request reported the grant to the client.
-    /// Below that format level, the grant is left to expire.
+    /// Below `LEVEL_RESEND_TRACKING` it cannot, and the grant is left to expire.
     fn can_release_grants(&self) -> bool {
         self.level >= LEVEL_RESEND_TRACKING
     }

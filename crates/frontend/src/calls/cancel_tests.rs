@@ -118,8 +118,8 @@ async fn abandon_is_retried_until_it_succeeds() {
     );
 }
 
-/// Below that level, the state machine does not track which copy of a request produced a grant. A grant that another
-/// node reported to the client must stay valid.
+/// Below `LEVEL_RESEND_TRACKING`, the state machine does not track which copy of a request produced a grant. A grant
+/// that another node reported to the client must stay valid.
 #[tokio::test]
 async fn without_resend_tracking_wait_is_canceled_but_grant_is_kept() {
     assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_WITHOUT_RESEND_TRACKING, granted()).await, []);

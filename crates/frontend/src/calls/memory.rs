@@ -31,7 +31,7 @@ const SETTING_NAME: &str = "memory-mib";
 pub(crate) struct MemoryLimit {
     bytes_max: u64,
     is_full: AtomicBool,
-    /// The number of another node that is at its memory limit, or 0 if there is none.
+    /// The id of another node that is at its memory limit, or 0 if there is none.
     full_node: AtomicU64,
 }
 
@@ -50,7 +50,7 @@ struct FullWatermark {
 }
 
 impl RowLimit {
-    /// Updates the limit from the current memory usage, and returns whether `count` locks and waits reach it.
+    /// Updates the limit from the current memory usage, and returns whether `row_count` has reached it.
     fn is_reached(&mut self, used_bytes: u64, bytes_max: u64, row_count: usize) -> bool {
         if used_bytes < bytes_max / 10 * 9 {
             self.0 = None;

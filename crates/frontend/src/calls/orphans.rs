@@ -74,7 +74,7 @@ async fn cancel_waits(node: &Node, waits: Vec<WaitKey>) {
     }
     for (request, attempt) in waits {
         let cancel = CancelAcquire { request, attempt, unless_renewed: false };
-        // If this fails, a later cleanup on the leader retries it.
+        // If this fails and the member stays down, a later cleanup on the leader retries it.
         let _result = node.submit(Operation::CancelAcquire(cancel), deadline_after(CANCEL_TIMEOUT)).await;
     }
 }

@@ -16,8 +16,8 @@ const UNAUTHENTICATED_PER_SECOND: usize = 200;
 /// Additional rate for each anonymously acquired lease, because its holder may still renew it (M92).
 const UNAUTHENTICATED_RATE_PER_LEASE: usize = 2;
 const UNAUTHENTICATED_BURST: Duration = Duration::from_secs(1);
-/// Number of `Connect` streams and WebSockets to share among principals, per connection that a listener allows. A
-/// client normally opens one.
+/// The limit on `Connect` streams and WebSockets that principals share, as a multiple of `connections_max`. A client
+/// normally opens one.
 const STREAMS_PER_CONNECTION: usize = 2;
 
 #[derive(Debug)]

@@ -27,8 +27,9 @@ impl CallHandler {
         let set = SetValue { namespace, name, token, version, value };
         let submitted = self.node.submit_as(client.principal, Operation::SetValue(set), time.deadline()).await?;
         let outcome = match submitted {
-            // Up to the next version, the conflict is certain, because `apply` would have recognized the value of an
-            // earlier attempt. At a later version, another call may have replaced that value.
+            // If the version has advanced by at most one, the conflict is certain, because `apply` would have
+            // recognized the value of an earlier attempt. If it has advanced further, another call may have replaced
+            // that value.
             SubmitOutcome::Ambiguous(
                 outcome @ Outcome::ValueSet(SetValueOutcome::Conflict { version: current_version }),
             ) if current_version <= version.saturating_add(1) => outcome,

@@ -55,7 +55,7 @@ impl TrackedCall {
 }
 
 impl Drop for TrackedCall {
-    /// Logs a call that was abandoned because the client disconnected or the call timed out. [`Call`] records the
+    /// Logs a call that was abandoned because the client disconnected or the call timed out. [`CallTimer`] records the
     /// metric when it is dropped.
     fn drop(&mut self) {
         if self.call.is_some() {

@@ -66,7 +66,7 @@ pub enum CallError {
     /// The client's deadline expired, and the wait is being canceled.
     #[error("the call's deadline expired while waiting; the request is being removed from the queue")]
     ClientDeadline,
-    /// The client's deadline expired, but the request stays queued under its session.
+    /// The client's deadline expired, but the request stays queued, because it uses a session or converts a grant.
     #[error(
         "the call's deadline expired; the request stays queued until its wait times out: retry with the same request \
          id, or cancel it"
@@ -101,7 +101,7 @@ pub enum CallError {
     RevisionAhead {
         /// The requested revision.
         revision: Revision,
-        /// Index of the last committed entry.
+        /// Index of the last entry that this node has applied.
         applied: u64,
     },
     /// The client of a watch did not read fast enough.
@@ -144,7 +144,7 @@ pub enum CallError {
         /// The nodes that still accept plaintext, or whose setting is unknown.
         nodes: String,
     },
-    /// A client attempted a force-release without admin credentials.
+    /// A client tried to force-release a lock or close a session over HTTP without admin credentials.
     #[error(
         "force-releasing locks requires an admin token (`leasehold access grant NAME --role admin`) or, \
          if the cluster does not require tokens, this node's console-password: send it as `Authorization: Bearer \

@@ -156,7 +156,6 @@ pub(crate) fn message(error: &CallError) -> String {
     }
 }
 
-/// Returns the gRPC status code.
 pub(crate) fn code(error: &CallError) -> Code {
     status_parts(error).0
 }

@@ -49,7 +49,7 @@ pub(super) fn finish<T>(
     result.map(Response::new).map_err(|error| status::to_status(&error))
 }
 
-/// Defines handlers that forward to the method of [`Calls`] with the same name, and count the call under that name.
+/// Defines handlers that forward to the [`CallHandler`] method of the same name, and count the call under that name.
 macro_rules! counted_handlers {
     ($($name:ident($request:ty) -> $response:ty;)+) => {$(
         fn $name<'a, 'f>(&'a self, request: tonic::Request<$request>) -> $crate::grpc::unary::Reply<'f, $response>
@@ -65,7 +65,7 @@ macro_rules! counted_handlers {
     )+};
 }
 
-/// Defines handlers that forward to the method of [`Calls`] after the `=`, and do not count the call. With
+/// Defines handlers that forward to the [`CallHandler`] method named after the `=`, and do not count the call. With
 /// `audit_denial_as`, the handler writes a denial to the audit log under that name.
 macro_rules! admin_handlers {
     ($($name:ident($request:ty) -> $response:ty = $method:ident $(, audit_denial_as $audited:literal)?;)+) => {$(

@@ -36,7 +36,7 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The API on which a call arrived. Reported in the `api` label and its legacy alias `door`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Api {
-    /// A unary call of `LockService`.
+    /// A native gRPC call other than `Connect`.
     Grpc,
     /// An operation on a `Connect` stream.
     Connect,

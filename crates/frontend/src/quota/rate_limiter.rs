@@ -10,7 +10,8 @@ use leasehold_consensus::clock::{deadline_after, time_until};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Admits one second of cost per second, first come, first served.
+/// A first-come, first-served rate limiter. Cost is expressed as a duration, and one second of cost is admitted per
+/// second.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     /// The cost that is admitted without delay after an idle period.

@@ -48,7 +48,7 @@ impl Account {
         }
     }
 
-    /// Returns the principal that the cluster authorizes this account's commands as.
+    /// Returns the principal under which this account's commands are authorized.
     pub(super) async fn principal(&self, calls: &CallHandler, time: CallTiming) -> Option<Principal> {
         match self.credential {
             Credential::None => None,

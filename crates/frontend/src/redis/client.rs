@@ -30,7 +30,7 @@ use crate::{auth, metrics};
 pub(super) use self::key_commands::PipelinedCommand;
 use self::unauthenticated::is_allowed_without_auth;
 
-/// How long a command waits for a leader if it arrived while an earlier command was timing out waiting for one.
+/// Timeout for commands that were queued behind one that timed out waiting for a leader.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_millis(25);
 
 /// The state of a connection, excluding its I/O buffers.

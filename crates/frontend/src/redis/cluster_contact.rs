@@ -24,8 +24,8 @@ impl ClusterContact {
         }
     }
 
-    /// Returns a token that is canceled when a new connection's client should move to another node, or `None` if
-    /// contact is already lost.
+    /// Returns the token for a new connection, which is canceled when its client should move to another node. Returns
+    /// `None` if contact is already lost.
     pub(super) fn disconnect_token(&self) -> Option<CancellationToken> {
         let state = self.0.lock();
         (!state.is_lost).then(|| state.disconnect.clone())

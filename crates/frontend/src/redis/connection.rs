@@ -304,7 +304,7 @@ impl RedisConnection {
         if !self.is_unauthenticated(client) {
             self.unmetered_bytes = 0;
         } else if self.unmetered_bytes > read_throttle::UNTHROTTLED_BYTES {
-            // Empty lines are not requests, so they would otherwise escape throttling.
+            // Throttle by bytes too. Empty lines are not requests, so they would otherwise escape throttling.
             let queued = self
                 .server
                 .calls()

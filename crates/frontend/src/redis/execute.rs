@@ -198,8 +198,8 @@ pub(super) async fn execute(
             is_fresh = true;
             continue;
         }
-        // An extension fails if this node has not applied the previous one. In a pipeline, waiting would reorder
-        // commands.
+        // An extension fails if this node has not applied the previous one, so wait for that first. Skip the wait in a
+        // pipeline, where it would reorder commands.
         if std::mem::take(&mut lags_own_writes) && matches!(evaluation.effect, Effect::Extend { .. }) && turn.is_alone()
         {
             Box::pin(server.calls().wait_for_own_writes(time)).await;

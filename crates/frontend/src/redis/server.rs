@@ -40,7 +40,6 @@ const NO_LEADER_REPLY: &[u8] = b"-ERR this node has no leader: connect to anothe
 /// Idle time before the kernel sends TCP keepalive probes. The node never closes idle connections, because lock
 /// libraries keep them pooled for hours without pinging.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-/// The interval between keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// The kernel closes a connection after this many unacknowledged probes.
 const KEEPALIVE_PROBES: u32 = 4;

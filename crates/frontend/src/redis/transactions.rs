@@ -98,7 +98,6 @@ impl TransactionState {
         self.queue.is_some() && !matches!(command, Multi | Exec | Discard | Watch(_) | Quit | Reset)
     }
 
-    /// Handles `MULTI`.
     pub(super) fn begin(&mut self) -> Reply {
         if self.queue.is_some() {
             return Reply::Error("ERR MULTI calls can not be nested".into());
@@ -121,7 +120,6 @@ impl TransactionState {
         added
     }
 
-    /// Handles `DISCARD`.
     pub(super) fn discard(&mut self) -> Reply {
         self.watched.clear();
         self.queue.take().map_or_else(|| Reply::Error("ERR DISCARD without MULTI".into()), |_| Reply::ok())

@@ -4,8 +4,8 @@
 //! A client with a reserved id could raise that id's low-water mark, and cause all those requests to be rejected.
 //! Clients pick their ids at random and may hit these ranges by chance, so such an id is remapped instead of rejected.
 
-/// All holds share the client ids that start with these 48 bits. With one client id per hold, each would be retained
-/// for a minute.
+/// All holds share the client ids that start with these 48 bits. If each hold had its own client id, the state would
+/// retain every one of them for a minute.
 const HOLD_RANGE_BASE: u64 = 0x6c68_6f6c_6473_0000;
 /// The upper half of node-generated client ids, before the node's id is mixed in.
 const NODE_RANGE_BASE: u64 = 0x1ea5_e401_0000_0000;

@@ -29,7 +29,6 @@ use crate::watch::{WatchFilter, WatchTarget};
 const DEFAULT_NAMESPACE: &str = "default";
 /// Number of items per page if the request does not specify one.
 pub(crate) const PAGE_SIZE_DEFAULT: usize = 100;
-/// Maximum number of items per page.
 pub(crate) const PAGE_SIZE_MAX: usize = 1_000;
 
 /// Returns the default TTL if `ttl_ms` is 0.

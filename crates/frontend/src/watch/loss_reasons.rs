@@ -1,4 +1,5 @@
-//! Looks up why grants ended in the recent events. The state records only the most recent loss of each lock (M60).
+//! Searches the recent events for the reasons why grants ended. The state records only the most recent loss of each
+//! lock (M60).
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,6 @@ async fn end_hold(server: &Server, number: u64) -> v1::EndHoldResponse {
     with_timeout(HoldServiceClient::new(server.channel()).end_hold(request)).await.unwrap().into_inner()
 }
 
-/// Sends a request in a background task.
 fn spawn_hold(server: &Server, request: v1::HoldRequest) -> JoinHandle<Result<State, Status>> {
     let mut client = HoldServiceClient::new(server.channel());
     runtime::spawn(async move { Ok(client.hold(request).await?.into_inner().state.expect("every answer has a state")) })

@@ -81,7 +81,8 @@ async fn proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Recei
 async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver<LinkState>) -> std::io::Result<()> {
     from.set_nodelay(true).and(to.set_nodelay(true))?;
     let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
-    // Forwarded commands use their own connection, which is recognized by the namespace in an acquire.
+    // Forwarded commands use their own connection. Recognize it by the namespace `default`, which appears in an
+    // acquire.
     let mut forwards = false;
     loop {
         tokio::select! {

@@ -163,7 +163,7 @@ async fn shutdown_ends_calls_but_keeps_waiters_queued() {
     assert_eq!(server.queue_length("a"), 1, "the client finds its place through another node");
 }
 
-/// Otherwise the orphaned wait would be granted the lock, and the client's retry would queue behind it.
+/// If the wait stayed queued, it would be granted the lock, and the client's retry would queue behind it.
 #[tokio::test]
 async fn shutdown_cancels_waits_with_server_generated_ids() {
     let mut server = Server::start().await;

@@ -70,7 +70,7 @@ fn is_free(server: &Server, name: &str) -> bool {
     server.node.state().holder_summary("default", name) == HolderSummary::Free
 }
 
-/// Returns the number of commands that the node has read, including this one.
+/// Returns the number of commands that the node has read, including the `INFO` that this function sends.
 async fn commands_processed(client: &mut RespClient) -> u64 {
     let info = client.call("INFO stats").await.text();
     let count = info.lines().find_map(|line| line.strip_prefix("total_commands_processed:"));
@@ -139,7 +139,7 @@ async fn disconnect_undoes_only_unacknowledged_grants() {
     assert_eq!(server.get("told").await.holders[0].token, token);
 }
 
-/// Otherwise the lock could expire and pass to another client before its holder receives the reply.
+/// If the reply stayed buffered, the lock could expire and pass to another client before its holder received the reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 16)]
 async fn grant_reply_is_flushed_while_next_command_waits() {
     let (server, mut client) = start_and_connect().await;

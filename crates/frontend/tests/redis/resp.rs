@@ -173,7 +173,6 @@ impl RespClient {
     }
 }
 
-/// Starts a server with these Redis options.
 pub(crate) async fn start(redis: RedisOptions) -> Server {
     Server::start_with(FrontendOptions { redis, ..FrontendOptions::default() }).await
 }

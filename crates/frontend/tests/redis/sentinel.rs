@@ -78,7 +78,7 @@ async fn leaderless_node_disconnects_clients() {
     assert_eq!(rejected.error(), "ERR this node has no leader: connect to another node");
 }
 
-/// Otherwise every pooled connection would time out a second time.
+/// If the connection stayed open, every pooled connection would time out a second time.
 #[tokio::test]
 async fn connection_closes_after_no_leader_timeout() {
     let options = FrontendOptions { call_default: Duration::from_millis(1_500), ..FrontendOptions::default() };

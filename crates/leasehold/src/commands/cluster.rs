@@ -101,7 +101,8 @@ pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
         }
         Format::Table => output::print_table(["LEVEL", "BEFORE"], [[level.to_string(), level_before.to_string()]]),
     }
-    // The exit code stays 0: scripts run this after each node of an upgrade. With --level, an older node is an error.
+    // Print advice but still exit with 0, because scripts run this command after upgrading each node. With `--level`, a
+    // node that is too old has already caused an error.
     if args.level.is_none()
         && let Ok(status) = cluster_status(&options).await
         // The responding node may not have applied the new level yet.

@@ -66,7 +66,7 @@ enum Printer {
         /// Indexes into [`HEADER`] of the columns to print.
         visible_columns: Vec<usize>,
     },
-    /// The flag is set once the first lock has been printed.
+    /// Contains true once the first lock has been printed.
     Json(bool),
 }
 

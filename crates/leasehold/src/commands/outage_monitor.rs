@@ -14,7 +14,7 @@ use leasehold_cli::output::print_notice;
 pub(super) struct OutageMonitor {
     /// The cluster's status is checked after the stream has been idle for this long.
     idle_timeout: Duration,
-    /// Whether the cluster was available when the stream started.
+    /// Whether the cluster has been available at any point since the stream started.
     was_available: bool,
     outage: Option<String>,
 }

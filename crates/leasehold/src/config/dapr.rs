@@ -127,7 +127,8 @@ impl FileStore {
         Ok(DaprStore {
             name: clean("name", self.name),
             namespace: self.namespace.map_or_else(|| NAMESPACE_DEFAULT.into(), |text| clean("namespace", text)),
-            // Do not trim: a Dapr sidecar keeps the whitespace, so the two would lock different names.
+            // Do not trim: a Dapr sidecar keeps the whitespace, so trimming would produce lock names that differ from
+            // the sidecar's.
             key_prefix: self.key_prefix.map_or_else(KeyPrefix::default, KeyPrefix::from),
             app_id_from: from
                 .map_err(|problem| ConfigError::new(format!("dapr.stores[{i}].app-id-from"), problem))?
@@ -174,7 +175,8 @@ impl FileToken {
         let app_id = self.app_id.map(|text| clean_name(&format!("dapr.tokens[{i}].app-id"), text, warnings));
         let token = |token| DaprToken { token, app_id: app_id.clone() };
         Ok(match cleaned {
-            // A token that contains whitespace cannot be sent in a header, so only the cleaned form is usable.
+            // A token with whitespace or non-ASCII characters cannot be sent in a header, so only the cleaned form is
+            // usable.
             Some(cleaned) if !raw.bytes().all(|byte| byte.is_ascii_graphic()) => (token(cleaned), None),
             cleaned => (token(raw), cleaned.map(token)),
         })

@@ -75,7 +75,7 @@ pub(super) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
     }
 }
 
-/// Deserializes a password without including it in errors.
+/// Deserializes a password into a `Secret`, which hides it in `Debug` output.
 pub(super) fn secret<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Secret>, D::Error> {
     String::deserialize(deserializer).map(|text| Some(Secret::from(text.as_str())))
 }

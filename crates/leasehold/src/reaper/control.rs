@@ -1,9 +1,9 @@
 //! The line-based protocol between `leasehold lock` and its reaper, over two pipes.
 //!
 //! `leasehold lock` creates both pipes and keeps both ends of each. The reaper opens its ends through `/proc/PID/fd`,
-//! or receives them over a socket ([`super::hand_over`]). As a result, no process inherits a pipe, least of all the
-//! command, and passing the descriptors needs no `unsafe` code. However `leasehold lock` exits, the instruction pipe is
-//! closed.
+//! or receives them over a socket ([`super::pipe_transfer`]). As a result, neither the command nor any other process
+//! inherits a pipe, and passing the descriptors needs no `unsafe` code. The instruction pipe is closed no matter how
+//! `leasehold lock` exits.
 //!
 //! A third pipe carries the connection settings once. They contain credentials, which must not appear on a command
 //! line.
@@ -213,7 +213,7 @@ impl ReaperEnds {
     }
 }
 
-/// Opens the pipes named by [`ReaperEnds::places`]. Also returns the serialized connection settings.
+/// Opens the pipes named by [`ReaperEnds::locations`]. Also returns the serialized connection settings.
 pub(crate) fn open(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
     let [instructions, reports, connection] = match locations {
         [instructions, reports, connection] => {

@@ -162,7 +162,8 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
         SignalMargins { term: Duration::from_millis(args.term_ms), kill: Duration::from_millis(args.kill_ms) };
     let deadline = control::moment_from_nanos(args.until);
     let mut reaper = Reaper { command, has_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
-    // A dying parent closes its pipes first. Under load, `getppid` can still name it after all descendants are killed.
+    // A dying parent closes its pipes first. Under load, `getppid` can still return its pid after all descendants have
+    // been killed.
     let mut is_control_pipe_closed = false;
     while reaper.reap_children() {
         reaper.check_deadlines();

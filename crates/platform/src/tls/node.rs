@@ -265,7 +265,8 @@ impl TlsConfigs {
         to_peers.alpn_protocols = vec![b"h2".to_vec()];
         to_peers.resumption = Resumption::disabled();
         Ok(Self {
-            // Clients that offer both protocols then use HTTP/2, and some reject a server that does not negotiate ALPN.
+            // Advertise HTTP/2 through ALPN, so that clients that offer both HTTP versions choose it. Some clients
+            // reject a server that does not negotiate ALPN.
             grpc: port(&["h2"], Arc::new(OptionalClientVerifier(Arc::clone(&node_verifier))))?,
             // No client certificates: a browser would prompt for one, and then also send it on cross-site requests.
             http: port(&["http/1.1"], WebPkiClientVerifier::no_client_auth())?,

@@ -19,7 +19,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
     tail::decode(bytes)
 }
 
-/// Returns the lease ID if the command is a `CloseLease`. Longer commands are ruled out without being decoded.
+/// Returns the lease ID if the command is a `CloseLease`. A command that is too long to be one is not decoded.
 #[must_use]
 pub fn lease_closed_by(command: &[u8]) -> Option<LeaseId> {
     // Version, principal flag, deadline, operation tag and lease ID.

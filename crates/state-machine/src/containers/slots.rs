@@ -18,7 +18,7 @@ enum Slot<T> {
 
 #[derive(Debug)]
 struct SlotChunk<T> {
-    /// At most [`CHUNK`] slots.
+    /// At most [`SLOTS_PER_CHUNK`] slots.
     slots: Vec<Slot<T>>,
     /// Head of the free list.
     first_free: u32,

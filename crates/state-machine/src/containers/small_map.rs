@@ -31,7 +31,8 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
                 } else {
                     list.partition_point(|(other, _)| *other < key)
                 };
-                // Doubling would leave a third of the memory unused, and every ended hold has an entry in two lists.
+                // Grow slowly, because doubling would leave a third of the memory unused. This matters because every
+                // ended hold has an entry in two of these lists.
                 if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_LEN_MIN {
                     list.reserve_exact(list.len() / 4);
                 }

@@ -91,7 +91,7 @@ impl StateMachine {
                 return Ok(self.leave_queue(acquire, existing.body_hash, waiter));
             };
             self.tables.set_waiter_deadline(waiter, self.now().plus_ms(wait_ms));
-            // The event ends the calls of earlier attempts, so this is the only call still waiting.
+            // The `Queued` event below ends the calls of earlier attempts, so this is the only call still waiting.
             let state = existing.state.clone().resent(false);
             self.record_request(acquire, Request { attempt: acquire.attempt, state, ..existing.clone() });
             // Skip the event for a hold: no call waits for it, and the client resends every few seconds.

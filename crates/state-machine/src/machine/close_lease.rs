@@ -2,7 +2,7 @@ use super::state::StateMachine;
 use crate::{CloseLease, CloseLeaseOutcome, LeaseId, LossReason, Outcome};
 
 impl StateMachine {
-    /// Returns the number of grants and waits that closing `lease` would end.
+    /// Returns the number of grants and waits that closing `lease` would end, not counting the first.
     #[must_use]
     pub fn close_lease_cost(&self, lease: LeaseId) -> usize {
         self.tables.extra_dependent_count(lease)

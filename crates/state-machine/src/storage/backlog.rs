@@ -39,7 +39,7 @@ impl BaseSnapshot {
 #[derive(Default)]
 pub(super) struct Backlog {
     state: Mutex<BacklogState>,
-    /// Held by the [`Reading`], because concurrent readers would share the file offset of the base snapshot.
+    /// Held by the [`BacklogReadGuard`], because concurrent readers would share the file offset of the base snapshot.
     read_lock: Mutex<()>,
 }
 
@@ -111,7 +111,7 @@ impl Backlog {
         state.change_lists.splice(..lists.len(), [compacted]);
     }
 
-    /// Drops all changes. Must not be called while a [`Reading`] exists.
+    /// Drops all changes. Must not be called while a [`BacklogReadGuard`] exists.
     pub(super) fn reset(&self, base: Option<BaseSnapshot>) {
         *self.state() = BacklogState { base, ..BacklogState::default() };
     }

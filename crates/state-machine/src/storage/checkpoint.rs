@@ -4,10 +4,10 @@
 //! loses its changed rows, and the next checkpoint would not include them. A snapshot built from that checkpoint would
 //! be wrong, and the log would then be purged. A node that cannot write its checkpoint must therefore stop.
 //!
-//! A write of more than [`WRITE_ROWS_MAX`] rows is split into small batches. sled needs 10 to 14 µs per row or page,
-//! and about 5 KB of memory until the batch completes: 2.0 GB for batches of 300,000 rows, 0.4 GB for batches of 3,000.
-//! A crash between two batches leaves no checkpoint, so the node loads its snapshot, if any, and replays its log. Log
-//! entries are purged only once a snapshot covers them.
+//! A write of more than [`ATOMIC_WRITE_ROWS_MAX`] rows is split into small batches. sled needs 10 to 14 µs per row or
+//! page, and about 5 KB of memory until the batch completes: 2.0 GB for batches of 300,000 rows, 0.4 GB for batches of
+//! 3,000. A crash between two batches leaves no checkpoint, so the node loads its snapshot, if any, and replays its
+//! log. Log entries are purged only once a snapshot covers them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,7 +30,8 @@ use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHeader, S
 pub(super) const ATOMIC_WRITE_ROWS_MAX: usize = 50_000;
 /// Format version of the data in sled.
 const VERSION: u8 = 3;
-// All data is in one tree. Keys of rows and pages start with `ROW`, and this module's metadata keys sort before them.
+// All data is in one tree. Keys of rows and pages start with `ROW_PREFIX`, and this module's metadata keys sort before
+// them.
 const ROW_PREFIX: u8 = b'r';
 const KEY_VERSION: &[u8] = b"m/version";
 /// Present while the checkpoint is being replaced, or while a write is split into batches. The stored rows are then a
@@ -204,7 +205,7 @@ impl Checkpoint {
     }
 
     /// Appends changed rows to the in-memory backlog. Snapshots include them, but the checkpoint on disk is not updated
-    /// until [`Self::catch_up`]. Does not wait for pins, and must not run concurrently with another update.
+    /// until [`Self::flush_backlog`]. Does not wait for pins, and must not run concurrently with another update.
     ///
     /// # Panics
     /// Panics if the rows are not in key order or are too large for a snapshot.
@@ -306,9 +307,9 @@ impl Checkpoint {
         self.inner.gate.is_pinned()
     }
 
-    /// Returns whether the checkpoint is pinned and either more than [`super::HOLD_CHANGED_ROWS_MAX`] rows have changed
-    /// since the last checkpoint, or a write has waited longer than [`super::HOLD_MS_MAX`]. The applier then throttles
-    /// itself by calling [`Self::wait_released`] between entries.
+    /// Returns whether the checkpoint is pinned and either more than [`super::PIN_CHANGED_ROWS_MAX`] rows have changed
+    /// since the last checkpoint, or a write has waited longer than [`super::PIN_MS_MAX`]. The applier then throttles
+    /// itself by calling [`Self::wait_until_unpinned`] between entries.
     #[must_use]
     pub fn is_pin_limit_exceeded(&self, changed_rows: usize) -> bool {
         self.inner.gate.is_pin_limit_exceeded(changed_rows)
@@ -410,7 +411,7 @@ impl Checkpoint {
     }
 }
 
-/// Blocks writes to the checkpoint until dropped. See [`Checkpoint::hold`].
+/// Blocks writes to the checkpoint until dropped. See [`Checkpoint::pin`].
 #[derive(Debug)]
 pub struct CheckpointPin {
     checkpoint: Checkpoint,

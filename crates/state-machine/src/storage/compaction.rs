@@ -2,7 +2,7 @@
 //!
 //! The copy is written next to the old directory, and is complete and durable before the old one is removed. sled
 //! refers to files by path, so neither directory may be open during the swap. A crash leaves either the old or the new
-//! directory, and [`finish`] removes the remains of the other.
+//! directory, and [`finish_swap`] removes the remains of the other.
 
 use std::io;
 use std::path::{Path, PathBuf};

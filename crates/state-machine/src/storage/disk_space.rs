@@ -13,10 +13,10 @@ use std::io;
 use rustix::fs::{StatVfs, fstatvfs};
 
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
-/// Caps the reserve at this fraction of the disk size.
+/// Caps the reserve at the disk size divided by this number.
 const RESERVE_DISK_DIVISOR: u64 = 16;
-/// Caps the reserve at this fraction of the snapshot size. A small snapshot completes quickly, and the log that it
-/// covers is then purged.
+/// Caps the reserve at the snapshot size divided by this number. A small snapshot completes quickly, and the log that
+/// it covers is then purged.
 const RESERVE_FILE_DIVISOR: u64 = 8;
 
 /// Fails with [`io::ErrorKind::StorageFull`] if free space is below the reserve. `written` is the current size of the
@@ -38,7 +38,8 @@ pub(super) fn check_reserve(file: &File, written: u64) -> io::Result<()> {
     }
 }
 
-/// Returns whether the file's disk has space for a copy of about `bytes` bytes plus the Raft log's reserve.
+/// Returns whether the file's disk has space for the Raft log's reserve plus a copy of `bytes` bytes of rows, which can
+/// occupy twice that size.
 pub(super) fn has_space_for_copy(file: &File, bytes: u64) -> bool {
     // Some file systems do not report free space.
     let free = |disk: StatVfs| {

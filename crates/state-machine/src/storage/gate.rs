@@ -20,12 +20,12 @@ pub(super) struct Gate {
 struct GateState {
     pins: usize,
     writing: bool,
-    /// Whether a writer has waited longer than [`HOLD_MS_MAX`].
+    /// Whether a writer has waited longer than [`PIN_MS_MAX`].
     writer_overdue: bool,
 }
 
 impl Gate {
-    /// Adds a pin. Waits for an active writer, but never for other pins. Must be paired with [`Self::release`].
+    /// Adds a pin. Waits for an active writer, but never for other pins. Must be paired with [`Self::unpin`].
     pub(super) fn pin(&self) {
         let state = self.state();
         let mut state = self.changed.wait_while(state, |state| state.writing).unwrap_or_else(PoisonError::into_inner);

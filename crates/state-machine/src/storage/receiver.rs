@@ -52,8 +52,8 @@ impl SnapshotReceiver {
         self.received_bytes
     }
 
-    /// Validates the whole file and removes it on failure. The snapshot stays temporary until [`SnapshotFile::name`],
-    /// because the caller may still discard it.
+    /// Validates the whole file and removes it on failure. The snapshot stays temporary until
+    /// [`SnapshotFile::persist`], because the caller may still discard it.
     pub fn finish(self) -> Result<SnapshotFile, SnapshotError> {
         let Self { cluster, file, temporary, .. } = self;
         let path = temporary.path().to_owned();

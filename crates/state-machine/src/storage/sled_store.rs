@@ -28,7 +28,8 @@ const UNUSED_KEY: &[u8] = b"";
 const LOCK_ATTEMPTS: u32 = 100;
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// sled reuses free space in its file but rarely shrinks it. The file is compacted once it exceeds this slack plus
-/// `SPARE_TIMES` times the size of the live rows. During a bulk insert, the file can be twice the size of the rows.
+/// `COMPACTION_SIZE_FACTOR` times the size of the live rows. During a bulk insert, the file can be twice the size of
+/// the rows.
 const COMPACTION_SLACK_BYTES: u64 = 64 << 20;
 const COMPACTION_SIZE_FACTOR: u64 = 4;
 /// Minimum number of writes between compactions.
@@ -296,7 +297,7 @@ impl Drop for SledStore {
     }
 }
 
-/// Iterator over the rows of a [`Store`]. Stops after the first error.
+/// Iterator over the rows of a [`SledStore`]. Stops after the first error.
 struct SledScan<'a> {
     store: &'a SledStore,
     rows: Option<sled::Iter>,

@@ -47,7 +47,7 @@ impl SnapshotFile {
     /// recorded state hash, because the log is purged after a snapshot. The checkpoint is also flushed, so that a power
     /// failure cannot leave it older than the snapshot. Older snapshots remain until [`Self::remove_older`].
     ///
-    /// The snapshot includes the backlog. [`SnapshotError::Damaged`] means that the backlog's base snapshot cannot be
+    /// The snapshot includes the backlog. [`SnapshotError::Corrupt`] means that the backlog's base snapshot cannot be
     /// read; recover with [`Self::write_state`] and [`Checkpoint::defer_install`].
     pub fn write(dir: &Path, checkpoint: &Checkpoint) -> Result<Option<Self>, SnapshotError> {
         let pin = checkpoint.pin();

@@ -30,7 +30,7 @@ fn bit_mask(number: u64) -> u64 {
     1 << (number % 64)
 }
 
-/// A set of numbers. The key of a row must determine `number / NUMBERS_PER_ROW`.
+/// A set of numbers. The key of a row must determine `number / BITS_PER_ROW`.
 #[derive(Debug, Default)]
 pub(super) struct Bitmap<K>(pub(super) BTreeMap<K, BitmapRow>);
 

@@ -5,8 +5,8 @@
 //! hash of the old value. Hashing the dirty rows replaces their old hashes in the sum and keeps the encoded rows for
 //! the next checkpoint.
 //!
-//! Each row stores its own [`Stamp`], so most changes need no lookup. A row that is inserted and removed before it is
-//! ever hashed costs only a temporary entry in the dirty list.
+//! Each row stores its own [`DirtyState`], so most changes need no lookup. A row that is inserted and removed before it
+//! is ever hashed costs only a temporary entry in the dirty list.
 
 use std::hash::Hasher;
 use std::num::NonZeroU64;
@@ -44,7 +44,7 @@ pub(crate) fn salted_body_hash(mut body: Vec<u8>, principal_id: Option<u64>) -> 
     body_hash(&body)
 }
 
-/// The tracking state of a row. The default means unchanged since the checkpoint. Otherwise it is either [`LISTED`]
+/// The tracking state of a row. The default means unchanged since the checkpoint. Otherwise it is either [`DIRTY_BIT`]
 /// plus an index, or the number of the checkpoint after which the row was last hashed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DirtyState(u32);
@@ -111,7 +111,7 @@ pub(crate) struct ChangeTracker {
     /// Rows that have changed since they were last hashed. `None` marks a row that was removed before it was ever
     /// hashed.
     dirty_keys: Vec<Option<RowKey>>,
-    /// Reusable indexes in `listed`.
+    /// Reusable indexes in `dirty_keys`.
     free_indexes: Vec<u32>,
     /// Number of rows that have never been hashed.
     new_row_count: usize,
@@ -176,7 +176,7 @@ impl ChangeTracker {
         DirtyState(DIRTY_BIT | self.push_dirty(key))
     }
 
-    /// Records that a row was removed. See [`Self::note_change`] for `encode_old`.
+    /// Records that a row was removed. See [`Self::record_update`] for `encode_old`.
     pub(super) fn record_removal(
         &mut self,
         dirty_state: DirtyState,
@@ -252,8 +252,8 @@ impl ChangeTracker {
         self.dirty_keys.len() - self.free_indexes.len()
     }
 
-    /// Returns the sum that [`Self::settle`] would compute, without changing anything. `value` returns a row's current
-    /// encoding.
+    /// Returns the sum that [`Self::hash_dirty_rows`] would compute, without changing anything. `value` returns a row's
+    /// current encoding.
     pub(super) fn peek_hash(&self, value: impl Fn(&RowKey) -> Option<Vec<u8>>) -> u128 {
         let mut dirty_keys: Vec<&RowKey> = self.dirty_keys.iter().flatten().collect();
         dirty_keys.sort_unstable();

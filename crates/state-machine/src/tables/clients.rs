@@ -22,7 +22,7 @@ impl Tables {
         self.requests.insert_new(id, request)
     }
 
-    /// Like `put_request`, but also stores the details if the request's grants share them.
+    /// Like `upsert_request`, but also stores the details if the request's grants share them.
     pub(crate) fn upsert_granted_request(&mut self, id: RequestId, request: Request, details: &Extras) -> SlotId {
         let slot = self.upsert_request(id, request);
         if details.is_shared {

@@ -33,7 +33,7 @@ impl ExpiryItem {
 #[derive(Debug)]
 struct DeadlineQueue<T> {
     by_deadline: BTreeMap<LogTime, SmallMap<T>>,
-    /// Cached first key of `by_time`, which is read very often.
+    /// Cached first key of `by_deadline`, which is read very often.
     earliest: LogTime,
 }
 

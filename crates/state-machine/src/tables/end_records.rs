@@ -92,7 +92,8 @@ impl Tables {
         self.lease_ends.get(lease).map(|end| end.reason).or_else(|| released().then_some(LossReason::Released))
     }
 
-    /// Returns the current period. Anything within the last [`REMEMBER_MS`] falls in this period or the previous one.
+    /// Returns the current period. Anything within the last [`REQUEST_RETENTION_MS`] falls in this period or the
+    /// previous one.
     pub(super) fn retention_period(&self) -> u64 {
         self.now().0 / REQUEST_RETENTION_MS
     }

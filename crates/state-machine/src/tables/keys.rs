@@ -95,7 +95,7 @@ pub(crate) struct ReleasedTokensKey {
 /// Identifies a row. Keys sort in the same order as their encoded bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RowKey {
-    /// A full set of limits for a namespace. See [`super::own_limits`].
+    /// A full set of limits for a namespace. See [`super::limit_overrides`].
     AllLimits(Arc<str>),
     Lease(LeaseId),
     Grant(FencingToken),
@@ -107,11 +107,11 @@ pub(crate) enum RowKey {
     /// A chunk of lease end records. See [`super::lease_ends`].
     LeaseEnds(u64),
     Delay(LockKey),
-    /// A bitmap row of released leases. See [`super::ends`].
+    /// A bitmap row of released leases. See [`super::end_records`].
     ReleasedLeases(u64),
-    /// Individual limit overrides for a namespace. See [`super::own_limits`].
+    /// Individual limit overrides for a namespace. See [`super::limit_overrides`].
     LimitOverrides(Arc<str>),
-    /// A bitmap row of released tokens. See [`super::ends`].
+    /// A bitmap row of released tokens. See [`super::end_records`].
     ReleasedTokens(ReleasedTokensKey),
     /// A singleton row.
     RestoreRecord,

@@ -2,8 +2,9 @@
 //!
 //! Each row covers 128 sequence numbers. With one row per record, every release would change two rows, because a new
 //! record evicts the oldest. Checkpoints would then use 36% of a follower's CPU, and `apply` 32%. Released leases are
-//! stored even more compactly ([`super::ends`]). With both optimizations, longer checkpoint intervals and mimalloc, an
-//! acquire and release through a follower cost 69 µs of CPU across three nodes, compared with 155 µs without them.
+//! stored even more compactly ([`super::end_records`]). With both optimizations, longer checkpoint intervals and
+//! mimalloc, an acquire and release through a follower cost 69 µs of CPU across three nodes, compared with 155 µs
+//! without them.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::collections::vec_deque::VecDeque;

@@ -93,7 +93,7 @@ impl Locks {
         self.sort_if_needed();
     }
 
-    /// Sorts the pending names once more than [`UNORDERED_MAX`] have been added or removed.
+    /// Sorts the pending names once more than [`UNSORTED_NAMES_MAX`] have been added or removed.
     fn sort_if_needed(&mut self) {
         if self.added_names.len().max(self.removed_names.len()) > UNSORTED_NAMES_MAX {
             self.sort_pending_names();

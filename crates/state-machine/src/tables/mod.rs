@@ -1,7 +1,7 @@
 //! The replicated state: the stored rows and the indexes derived from them.
 //!
-//! The fields of [`all::Tables`] are private to this module. The rules get only shared references, so a row can change
-//! only through a method here, which records the change in the tracker and updates the indexes.
+//! The fields of [`schema::Tables`] are private to this module. The `machine` module gets only shared references, so a
+//! row can change only through a method here, which records the change in the tracker and updates the indexes.
 
 pub(crate) mod access;
 mod bitmap;

@@ -8,10 +8,10 @@
 //! A queue can have 100,000 waiters, and all clients wait while an entry is applied. Waiters are therefore not
 //! re-examined after changes that cannot affect them:
 //!
-//! - A lock tracks the prefix of its queue that it no longer blocks ([`UnblockedFront`]). When a holder or waiter
+//! - A lock tracks the prefix of its queue that it no longer blocks ([`UnblockedPrefix`]). When a holder or waiter
 //!   leaves, only the end of that prefix moves.
-//! - A multi-lock waiter is re-examined only when the lock that blocked it changes ([`QueuedWaiter::woken_here`]).
-//! - Each holder and waiter is checked for expiry at most once per entry ([`DueScan`]).
+//! - A multi-lock waiter is re-examined only when the lock that blocked it changes ([`QueuedWaiter::wake_on_change`]).
+//! - Each holder and waiter is checked for expiry at most once per entry ([`ExpiryScan`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -380,8 +380,8 @@ impl Lock {
         self.is_delayed() || !self.occupancy().admits(mode)
     }
 
-    /// Returns whether the lock can be granted to a queued waiter now. Valid only after [`Self::wake`] and before
-    /// another holder or waiter leaves.
+    /// Returns whether the lock can be granted to a queued waiter now. Valid only after [`Self::wake_waiters`] and
+    /// before another holder or waiter leaves.
     pub(super) fn admits_waiter(&self, waiter: WaiterId) -> bool {
         self.as_queue().is_some_and(|queue| !queue.is_blocked() && Some(waiter) <= queue.unblocked.last)
     }

@@ -90,7 +90,8 @@ impl Tables {
     }
 
     fn rebuild_grants(&mut self, grants: Vec<RestoredGrant>) -> Result<(), RestoreError> {
-        // The grants of one request have consecutive tokens.
+        // The grants of one request have consecutive tokens, so a grant can often share the `Extras` of the previous
+        // one.
         let mut extras = Extras::default();
         for (token, grant) in grants {
             let lease = self.leases.find(&grant.lease);

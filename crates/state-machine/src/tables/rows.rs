@@ -1,7 +1,7 @@
 //! Row types.
 //!
 //! Derived data is not stored; it is rebuilt on restore. In memory, leases and grants refer to other rows by slot.
-//! [`super::stored`] replaces the slots with keys for encoding.
+//! [`super::stored_rows`] replaces the slots with keys for encoding.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -96,7 +96,7 @@ impl RenewalState {
     pub(crate) const CONFIRMED: Self = Self(0);
     /// Granted after a wait, with no request from the holder since. Never used for sessions.
     pub(crate) const UNCONFIRMED: Self = Self(1);
-    /// Like [`Self::ANSWERED`], but for the lease of a hold. Every request from its client renews it, so it needs no
+    /// Like [`Self::CONFIRMED`], but for the lease of a hold. Every request from its client renews it, so it needs no
     /// confirmation. The bit stays set for the life of the lease.
     pub(crate) const HOLD_FLAG: Self = Self(1 << 31);
 
@@ -105,7 +105,7 @@ impl RenewalState {
         self.0 & Self::HOLD_FLAG.0 != 0
     }
 
-    /// See [`crate::StateMachine::renewals`].
+    /// See [`crate::StateMachine::renewal_count`].
     pub(crate) fn renewal_count(self) -> u32 {
         (self.0 & !Self::HOLD_FLAG.0).saturating_sub(1)
     }
@@ -117,7 +117,7 @@ impl RenewalState {
     }
 }
 
-/// See [`Lease::session`].
+/// See [`Request::was_resent`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub(crate) owner: Arc<str>,
@@ -166,7 +166,7 @@ pub(crate) struct Claim {
     /// Distinct locks, at least one.
     pub(crate) locks: Box<[RequestedLock]>,
     pub(crate) lease: LeaseRequest,
-    /// Empty for a convert, as is everything in `extras` except the actor. The converted grant keeps its existing
+    /// Empty for a conversion, as is everything in `extras` except the actor. The converted grant keeps its existing
     /// values.
     pub(crate) owner: Arc<str>,
     pub(crate) extras: Extras,
@@ -210,8 +210,8 @@ pub(crate) struct Request {
     pub(crate) dirty_state: DirtyState,
 }
 
-/// Set in the stored attempt if the request was [resent](Request::asked_again). Without it, the encoding is the same as
-/// below [`crate::LEVEL_REPEATS`].
+/// Set in the stored attempt if the request was [resent](Request::was_resent). Without it, the encoding is the same as
+/// below [`crate::LEVEL_RESEND_TRACKING`].
 const RESENT_FLAG: u64 = 1 << 32;
 
 impl Serialize for Request {
@@ -242,11 +242,11 @@ pub(crate) enum RequestState {
     Granted {
         first_token: FencingToken,
         lock_count: u32,
-        /// Whether the request is a convert, whose grant replaced another one.
+        /// Whether the request is a conversion, whose grant replaced another one.
         converted: bool,
         #[serde(skip)]
         live_grant_count: u32,
-        /// See [`Request::asked_again`].
+        /// See [`Request::was_resent`].
         #[serde(skip)]
         resent: bool,
     },
@@ -261,7 +261,7 @@ pub(crate) enum RequestState {
 }
 
 impl RequestState {
-    /// Returns this state with the [`Request::asked_again`] flag set to `value`.
+    /// Returns this state with the [`Request::was_resent`] flag set to `value`.
     pub(crate) fn resent(mut self, value: bool) -> Self {
         if let Self::Waiting { resent, .. } | Self::Granted { resent, .. } = &mut self {
             *resent = value;

@@ -84,7 +84,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Signals to [`crate::LongestLease`] that the limits have changed.
+    /// Signals to [`crate::LongestLeaseScan`] that the limits have changed.
     pub(crate) fn bump_limits_version(&mut self) {
         self.limits_in_force = Arc::default();
     }

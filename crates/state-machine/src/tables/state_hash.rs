@@ -1,7 +1,7 @@
 //! Encodes changed rows and adds them to the state hash.
 //!
-//! Nodes compare this hash every 64 entries, and at most [`SETTLE_ROWS`] rows wait to be hashed. The encoded rows are
-//! kept for the checkpoint, so taking them only moves a map, and they are sorted after the state lock is released.
+//! Nodes compare this hash every 64 entries, and at most [`DIRTY_ROWS_MAX`] rows wait to be hashed. The encoded rows
+//! are kept for the checkpoint, so taking them only moves a map, and they are sorted after the state lock is released.
 //! Encoding all of them under that lock would block a thread that heartbeats need.
 
 use super::change_tracker::{self, ChangedRows, DirtyRow, DirtyState};
@@ -112,12 +112,12 @@ impl Tables {
         self.tracker.take_changes()
     }
 
-    /// See [`super::ledger::ChangeTracker::changed_rows`].
+    /// See [`super::change_tracker::ChangeTracker::changed_row_count`].
     pub(crate) fn changed_row_count(&self) -> usize {
         self.tracker.changed_row_count()
     }
 
-    /// See [`super::ledger::ChangeTracker::bytes`].
+    /// See [`super::change_tracker::ChangeTracker::total_bytes`].
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.tracker.total_bytes()
     }

@@ -179,7 +179,7 @@ impl Tables {
         false
     }
 
-    /// Returns the owner in the claim or, for a convert, the owner of the existing grant.
+    /// Returns the owner in the claim or, for a conversion, the owner of the existing grant.
     pub(crate) fn owner_of(&self, claim: &Claim) -> Arc<str> {
         let held = claim.converted_token().and_then(|token| self.grants.get(&token));
         held.map_or(&claim.owner, |grant| &grant.owner).clone()

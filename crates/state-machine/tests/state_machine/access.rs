@@ -1,4 +1,4 @@
-//! Callers and roles (RULES.md, M88 to M94).
+//! Tests for principals and roles (RULES.md, M88 to M94).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -52,7 +52,7 @@ fn access_grant(name: &str, role: Role, pattern: &str) -> ChangeAccess {
     ChangeAccess::Grant { name: name.into(), token: token_hash(name), role, namespaces: vec![pattern.into()] }
 }
 
-/// `ann` and `ben` may use the namespace, `eve` may read it, and `ada` is its admin.
+/// `ann` and `ben` have the use role in the namespace, `eve` has the read role, and `ada` is its admin.
 fn log_with_principals() -> TestLog {
     add_principals(TestLog::bootstrapped())
 }
@@ -122,7 +122,7 @@ fn commands_require_role_in_namespace() {
     assert_eq!(expect_denied(&mut log, 0, &with_token("ada"), limits(None)), role_denial(Role::Admin, "*", "ada"));
     assert!(matches!(apply_as(&mut log, 0, &with_token("ada"), limits(Some(NAMESPACE))), Outcome::LimitsChanged(_)));
     assert!(matches!(apply_as(&mut log, 0, &with_token("ada"), force_release("a", held)), Outcome::ForceReleased(_)));
-    // Nobody but who has the secret changes access, and a token that nobody has opens nothing.
+    // Changing access requires the cluster secret, and an unknown token is always denied.
     let grant_admin = || Operation::ChangeAccess(access_grant("max", Role::Admin, "*"));
     for sender in [&with_token("ada"), &None] {
         assert_eq!(expect_denied(&mut log, 0, sender, grant_admin()), DenialReason::SecretNeeded);
@@ -157,7 +157,7 @@ fn session_and_grants_are_protected_from_other_principals() {
         apply_as(&mut log, 0, &with_token("ann"), value),
         Outcome::ValueSet(SetValueOutcome::Set { version: 1 })
     );
-    // Its request id is no other's either.
+    // Other principals cannot reuse or cancel the request ID either.
     assert_eq!(
         apply_as(&mut log, 0, &with_token("ada"), acquire_in_session(1, "a")),
         Outcome::Refused(Rejection::BodyMismatch)
@@ -186,7 +186,7 @@ fn revoked_principal_is_denied_and_its_waits_are_not_granted() {
     for operation in [renew(held, None), close_lease(held), cancel(id(3, 1), 1), try_lock(id(1, 2), "c", 60_000)] {
         assert_eq!(expect_denied(&mut log, 1, &with_token("ann"), operation), DenialReason::Unknown);
     }
-    // A caller with the same name is another one, also with the same token.
+    // Granting the same name again creates a different principal, even with the same token.
     change_access(&mut log, access_grant("ann", Role::Use, "a*"));
     assert_eq!(renew_as(&mut log, &with_token("ann"), held), RenewOutcome::Denied);
     log.restore_from_rows(Bounds::default());
@@ -194,7 +194,7 @@ fn revoked_principal_is_denied_and_its_waits_are_not_granted() {
     let grants: Vec<_> = log.last_grants().into_iter().map(|(request, _)| request).collect();
     assert_eq!(grants, [id(4, 1)], "the next in the queue");
     assert!(log.waiters("b").is_empty());
-    // What it held ends by its time.
+    // The revoked principal's lock expires normally.
     log.tick(5_000);
     assert!(log.holder_token("a").is_some());
     log.tick(5_001);
@@ -240,7 +240,7 @@ fn anonymous_grants_survive_when_tokens_become_required() {
     assert_eq!(expect_denied(&mut log, 0, &None, try_lock(id(1, 4), "c", 60_000)), DenialReason::Unnamed);
     assert_eq!(expect_denied(&mut log, 0, &None, open_session(LeaseId(1 << 70), 60_000)), DenialReason::Unnamed);
     assert_eq!(log.renew(1, first.lease, None), alive_outcome(60_000));
-    // Everybody may renew it who may use the namespace.
+    // Any principal with the use role in the namespace may renew an anonymous lease.
     assert_eq!(renew_as(&mut log, &with_token("ben"), first.lease), alive_outcome(60_000));
     assert_eq!(renew_as(&mut log, &with_token("eve"), first.lease), RenewOutcome::Denied);
     assert_eq!(log.release(1, "a", first.grants[0].token), released_outcome());
@@ -327,7 +327,7 @@ fn invalid_or_excess_access_entry_is_rejected_with_reason() {
     assert_eq!(full, Outcome::Refused(limit));
 }
 
-/// A cluster is founded anew by one entry, which has all of them.
+/// A restore puts all principals into a single log entry.
 #[test]
 fn full_access_table_fits_in_one_log_entry() {
     let mut log = TestLog::bootstrapped();
@@ -352,7 +352,7 @@ fn full_access_table_fits_in_one_log_entry() {
     change_access(&mut log, long(registered));
 }
 
-/// Leases end whoever took them, and whoever may do what now.
+/// Leases expire regardless of who acquired them and of the current access settings.
 #[test]
 fn leases_of_revoked_principals_expire_and_leave_no_owner_rows() {
     const LEASE_COUNT: u64 = 6_000;
@@ -366,7 +366,7 @@ fn leases_of_revoked_principals_expire_and_leave_no_owner_rows() {
     revoke(&mut log, "ann");
     revoke(&mut log, "ben");
     set_token_required(&mut log, true);
-    // The callers and the rules: what they hold is not touched.
+    // Only the header, the two principals and the settings change. Their leases are not touched.
     assert_eq!((log.machine.take_changes().rows.len(), log.machine.rows().len()), (1 + 2 + 1, rows - 2));
     log.restore_from_rows(Bounds::default());
     let mut entries = 0;
@@ -381,7 +381,7 @@ fn leases_of_revoked_principals_expire_and_leave_no_owner_rows() {
     assert_eq!(owner_row_tags(&mut log.machine), [] as [u8; 0], "no row is left that says whose they were");
 }
 
-/// Takes a million leases, lets all of them run out at once, and returns how long the longest entry took.
+/// Creates a million leases, lets them all expire together, and returns the duration of the slowest entry.
 #[expect(clippy::disallowed_methods, reason = "it measures")]
 fn longest_entry_during_mass_expiry(with_access: bool) -> Duration {
     const LEASE_COUNT: u64 = 1_000_000;
@@ -405,7 +405,7 @@ fn longest_entry_during_mass_expiry(with_access: bool) -> Duration {
         let start = Instant::now();
         log.tick(70_000);
         longest = longest.max(start.elapsed());
-        // As the checkpoint does.
+        // Drain the changes, as a checkpoint would.
         drop(log.machine.take_unsorted_changes());
     }
     longest
@@ -424,11 +424,11 @@ fn measure_expiry_of_million_leases_with_and_without_access_control() {
 #[test]
 fn unused_access_control_adds_no_rows_and_denies_nothing() {
     let mut log = TestLog::bootstrapped();
-    // Also if it gives its secret to all clients.
+    // No access rows are written even if all clients use the cluster secret.
     expect_granted_as(&mut log, &SECRET, try_lock(id(1, 1), "a", 60_000));
     apply_as(&mut log, 0, &SECRET, lock_with_wait(id(1, 2), "a", 60_000, 30_000));
     assert!(log.machine.rows().iter().all(|(key, _)| key[0] < 14));
-    // Nodes of older builds do not look at the caller.
+    // Below this format level the principal is ignored, as in older builds.
     let mut log = TestLog::bootstrapped_at_level(LEVEL_ACCESS - 1);
     expect_granted_as(&mut log, &with_token("nobody"), try_lock(id(1, 1), "a", 60_000));
     assert_eq!(log.machine.check_access(with_token("nobody").as_ref(), Role::Admin, "*"), Ok(()));

@@ -1,4 +1,4 @@
-//! The greatest values that are allowed.
+//! Tests with values at the limits.
 
 use crate::log::*;
 use crate::session_helpers::*;
@@ -20,7 +20,7 @@ fn deadlock_is_detected_up_to_max_cycle_length() {
         match log.apply(0, closing.clone()) {
             Outcome::Deadlock(Deadlock { cycle, more: 0 }) => {
                 assert_eq!((cycle.len(), length), (DEADLOCK_CYCLE_MAX, cycle.len() as u64));
-                // Only the first steps are remembered.
+                // Only the first steps of the cycle are recorded.
                 let Outcome::Deadlock(again) = log.apply(0, closing) else { panic!("the same answer") };
                 let (recorded, omitted) = cycle.split_at(DEADLOCK_RECORDED_STEPS_MAX);
                 assert_eq!((&*again.cycle, again.more as usize), (recorded, omitted.len()));
@@ -75,7 +75,7 @@ fn acquire_is_accepted_at_limits_and_rejected_above() {
         let owner = owner.to_owned();
         Operation::Acquire(Acquire { owner, lock_delay_ms, ..new_acquire(id(1, counter), &names, 1_000, Wait::Try) })
     };
-    // Two bytes for each letter.
+    // Each letter is two bytes long.
     log.expect_granted(0, acquire(1, "äöüäö", 3, 500));
     for (counter, (owner, locks, delay, field)) in
         (2..).zip([("äöüäöü", 3, 500, "owner"), ("äöüäö", 4, 500, "locks"), ("äöüäö", 3, 501, "lock_delay_ms")])
@@ -101,7 +101,7 @@ fn release_accepts_max_number_of_locks() {
     assert_eq!(log.apply(0, release(locks)), Outcome::Released(vec![released_outcome(); RELEASES_MAX]));
 }
 
-/// Any client may name any lease.
+/// Clients can send arbitrary lease IDs.
 #[test]
 fn lease_ids_near_u64_max_are_reported_as_unknown() {
     let mut log = TestLog::bootstrapped();

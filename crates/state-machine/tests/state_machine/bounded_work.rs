@@ -1,4 +1,4 @@
-//! One entry costs a bounded time, whatever its commands are, and nothing that is over piles up.
+//! Tests that the work per entry is bounded regardless of its commands, and that expired items do not accumulate.
 
 use crate::log::*;
 use crate::session_helpers::*;
@@ -10,13 +10,13 @@ fn log_with_high_queue_limit() -> TestLog {
     TestLog::bootstrapped_with(Limits { waiters_per_lock_max: 100_000, ..Limits::default() }, Bounds::default())
 }
 
-/// Waits for all of these locks, for the last one in shared mode.
+/// Waits for all of the given locks, requesting the last one in shared mode.
 fn wait_with_last_shared(request: RequestId, names: &[&str]) -> Operation {
     let acquire = Operation::Acquire(new_acquire(request, names, 60_000, Wait::For { wait_ms: 10_000 }));
     modify_acquire(acquire, |acquire| acquire.locks.last_mut().unwrap().mode = SHARED)
 }
 
-/// Applies entries, a millisecond apart, until this request is granted alone.
+/// Applies one entry per millisecond until `request`, and no other, is granted.
 fn tick_until_granted(log: &mut TestLog, request: RequestId) {
     for _ in 0..100 {
         if log.granted_requests() == [request] {
@@ -28,21 +28,21 @@ fn tick_until_granted(log: &mut TestLog, request: RequestId) {
     panic!("{request} is not granted");
 }
 
-/// If each expired reader had all others examined again, this would take the square of their number.
+/// This would take quadratic time if each expired reader caused all others to be re-examined.
 #[test]
 fn mass_expiry_of_waiters_is_not_quadratic() {
     let mut log = log_with_high_queue_limit();
     let held = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
     let reader = |n| with_mode(lock_with_wait(id(2, n), "a", 60_000, 1_000), SHARED);
     log.apply_entry(0, (1..=READER_COUNT).map(reader).collect());
-    // An exclusive waiter behind them, so that not the whole queue fits together. It stays alive.
+    // Add an exclusive waiter that does not expire, so that the waiters are not all compatible with each other.
     log.expect_queued(0, lock_with_wait(id(3, 1), "a", 60_000, 10_000));
     log.release(1_001, "a", held.grants[0].token);
     tick_until_granted(&mut log, id(3, 1));
     assert!(log.waiters("a").is_empty());
 }
 
-/// The same for sessions that hold the lock already, so that each of them leaves it as a holder too.
+/// Here the expiring waiters are sessions that already hold the lock, so each is also removed as a holder.
 #[test]
 fn mass_expiry_of_sessions_that_hold_and_wait_is_not_quadratic() {
     const SESSION_COUNT: u64 = 20_000;
@@ -57,7 +57,6 @@ fn mass_expiry_of_sessions_that_hold_and_wait_is_not_quadratic() {
     assert!(log.waiters("a").is_empty());
 }
 
-/// A steady load must not leave more due items behind than its entries end.
 #[test]
 fn expiry_keeps_up_with_steady_load() {
     let mut log = TestLog::bootstrapped();
@@ -86,7 +85,7 @@ fn session_grants_count_against_expiry_budget() {
     assert_eq!(remaining_locks(&log), 0);
 }
 
-/// A client can wait with its first request and send many others meanwhile. All of them can be forgotten with its next
+/// A client can send many requests while its first one is waiting. All of them then become prunable with its next
 /// command.
 #[test]
 fn requests_below_low_water_mark_are_pruned_incrementally() {
@@ -100,7 +99,7 @@ fn requests_below_low_water_mark_are_pruned_incrementally() {
         |counter| modify_acquire(try_lock(id(1, counter), "a", 1_000), |acquire| acquire.lowest_unanswered = counter);
     let held = log.expect_granted(1, with_low_water_mark(100));
     log.release(1, "a", held.grants[0].token);
-    // 89 requests are left, and the last one.
+    // 89 old requests and the newest one remain.
     let others = (1..=11).map(|n| try_lock(id(2, n), &format!("{n}"), 1_000)).collect();
     let granted = log.apply_entry(1, others).iter().filter(|outcome| matches!(outcome, Outcome::Granted(_))).count();
     assert_eq!(granted, 10);
@@ -110,8 +109,8 @@ fn requests_below_low_water_mark_are_pruned_incrementally() {
     );
 }
 
-/// All waits of a session leave the queue together. If waiters were examined in between, waits that are about to leave
-/// could count as there.
+/// All waits of a session leave the queue together. Examining waiters in between would count waits that are about to be
+/// removed.
 #[test]
 fn expired_session_removes_all_its_waits_atomically() {
     let bounds = lazy_expiry_bounds();
@@ -121,20 +120,20 @@ fn expired_session_removes_all_its_waits_atomically() {
     for (counter, lock_mode) in [(1, EXCLUSIVE), (2, SHARED), (3, EXCLUSIVE)] {
         log.expect_queued(0, wait_in_session(1, counter, "a", lock_mode, 10_000));
     }
-    // It is due as well, and the one behind it is not.
+    // This waiter expires too, but the one behind it does not.
     log.expect_queued(0, with_mode(lock_with_wait(id(3, 1), "a", 60_000, 1_000), SHARED));
     log.expect_queued(0, lock_with_wait(id(3, 2), "a", 60_000, 10_000));
     log.release(1_001, "a", held.grants[0].token);
     assert_eq!(log.granted_requests(), [id(3, 2)]);
 }
 
-/// A cancel must not have all others examined again that share the other lock.
+/// A cancel must not cause all waiters that share the other lock to be re-examined.
 #[test]
 fn mass_cancel_of_multi_lock_waiters_is_not_quadratic() {
     let mut log = log_with_high_queue_limit();
     let child = log.expect_granted(0, try_lock(id(1, 1), "child", 60_000));
     log.apply_entry(0, (1..=READER_COUNT).map(|n| wait_with_last_shared(id(2, n), &["child", "parent"])).collect());
-    // So that not all of them fit together at the other lock.
+    // Add an exclusive waiter, so that the waiters for the other lock are not all compatible with each other.
     log.expect_queued(0, lock_with_wait(id(4, 1), "parent", 60_000, 10_000));
     for chunk in (2..=READER_COUNT).collect::<Vec<_>>().chunks(4_000) {
         log.apply_entry(1, chunk.iter().map(|n| cancel(id(2, *n), 1)).collect());
@@ -143,7 +142,7 @@ fn mass_cancel_of_multi_lock_waiters_is_not_quadratic() {
     assert_eq!(log.granted_requests(), [id(2, 1)]);
 }
 
-/// A waiter must not be compared with all those ahead that another lock blocks.
+/// A waiter must not be compared with every waiter ahead of it that is blocked by another lock.
 #[test]
 fn mass_grant_behind_blocked_waiters_is_not_quadratic() {
     let mut log = log_with_high_queue_limit();
@@ -151,7 +150,7 @@ fn mass_grant_behind_blocked_waiters_is_not_quadratic() {
     let parent = log.expect_granted(0, try_lock(id(1, 2), "parent", 60_000));
     log.apply_entry(0, (1..=READER_COUNT / 2).map(|n| wait_with_last_shared(id(2, n), &["child", "parent"])).collect());
     log.apply_entry(0, (1..=READER_COUNT / 2).map(|n| wait_with_last_shared(id(3, n), &["parent"])).collect());
-    // So that not all of them fit together.
+    // Add an exclusive waiter, so that the waiters are not all compatible with each other.
     log.expect_queued(0, lock_with_wait(id(4, 1), "parent", 60_000, 10_000));
     log.release(1, "parent", parent.grants[0].token);
     let mut granted = log.last_grants().len();
@@ -162,7 +161,8 @@ fn mass_grant_behind_blocked_waiters_is_not_quadratic() {
     assert_eq!(granted as u64, READER_COUNT / 2);
 }
 
-/// An upgrade blocks all waiters of its lock. When it ends, those that another lock blocks must not be examined again.
+/// An upgrade blocks all waiters of its lock. When it ends, waiters that are blocked by another lock must not be
+/// re-examined.
 #[test]
 fn cancelled_upgrade_does_not_wake_waiters_blocked_on_other_lock() {
     const WAITER_COUNT: u64 = 20_000;
@@ -182,7 +182,7 @@ fn cancelled_upgrade_does_not_wake_waiters_blocked_on_other_lock() {
     assert_eq!(log.granted_requests(), [id(2, 1)]);
 }
 
-/// The same for permits that are released.
+/// Releasing permits must not cause waiters that are blocked by another lock to be re-examined.
 #[test]
 fn released_permits_do_not_wake_waiters_blocked_on_other_lock() {
     const HOLDER_COUNT: u64 = 2_000;
@@ -197,7 +197,7 @@ fn released_permits_do_not_wake_waiters_blocked_on_other_lock() {
         })
     };
     log.apply_entry(0, (1..=20_000).map(user).collect());
-    // So that not all of them fit together.
+    // Add a waiter for all permits, so that the waiters are not all compatible with each other.
     log.expect_queued(0, with_mode(lock_with_wait(id(4, 1), "pool", 60_000, 10_000), permits(100_000)));
     for (_, granted) in users {
         log.release(1, "pool", granted.grants[0].token);
@@ -206,7 +206,7 @@ fn released_permits_do_not_wake_waiters_blocked_on_other_lock() {
     assert_eq!(log.granted_requests(), [id(3, 1)]);
 }
 
-/// Many waiters for one shared lock can each wait for many other locks. A release can let all of them in at once.
+/// One release can unblock many waiters for a shared lock, each of which also requests many other locks.
 #[test]
 fn grants_beyond_entry_budget_are_deferred_to_next_entry() {
     let bounds = Bounds { side_effects_per_entry_max: 7, ..Bounds::default() };
@@ -218,13 +218,13 @@ fn grants_beyond_entry_budget_are_deferred_to_next_entry() {
     }
     log.release(1, "gate", gate.grants[0].token);
     assert_eq!(log.granted_requests(), [id(2, 1), id(2, 2), id(2, 3)], "the last one may go beyond the bound");
-    // A restart loses none of them, and no newcomer overtakes them.
+    // The postponed waiters survive a restart, and new requests cannot overtake them.
     log.restore_from_rows(bounds);
     assert!(matches!(log.apply(1, try_lock(id(3, 1), "4/1", 60_000)), Outcome::Held(_)));
     assert_eq!(log.granted_requests(), [id(2, 4), id(2, 5), id(2, 6)]);
 }
 
-/// A lock can be shared by many sessions that are due, each with many other locks.
+/// A lock can be shared by many expired sessions, each holding many other locks.
 #[test]
 fn expiries_triggered_by_acquire_respect_entry_budget() {
     let bounds = Bounds { side_effects_per_entry_max: 5, ..lazy_expiry_bounds() };
@@ -240,7 +240,7 @@ fn expiries_triggered_by_acquire_respect_entry_budget() {
     log.expect_granted(1_002, newcomer(2));
 }
 
-/// A renewal can name thousands of sessions that are due, each with many locks.
+/// A renewal can list thousands of expired sessions, each holding many locks.
 #[test]
 fn expiries_triggered_by_late_renewals_respect_entry_budget() {
     let bounds = Bounds { side_effects_per_entry_max: 1, ..lazy_expiry_bounds() };
@@ -254,7 +254,7 @@ fn expiries_triggered_by_late_renewals_respect_entry_budget() {
     assert_eq!(log.renew(1_001, session_id(3), None), gone);
 }
 
-/// A cancel must not have those ahead examined again, because it has not blocked them.
+/// A cancel must not cause the waiters ahead of it to be re-examined, because it never blocked them.
 #[test]
 fn mass_cancel_behind_blocked_waiters_is_not_quadratic() {
     let mut log = log_with_high_queue_limit();

@@ -1,10 +1,10 @@
-//! What a cancel ends, and what it keeps.
+//! Tests for canceling acquires.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// A client that goes on through another node can have its first node's cancel arrive late.
+/// After a client retries through another node, the first node's cancel can arrive late.
 #[test]
 fn late_cancel_does_not_end_grant_of_later_attempt() {
     let mut log = TestLog::bootstrapped();
@@ -16,7 +16,7 @@ fn late_cancel_does_not_end_grant_of_later_attempt() {
     assert!(matches!(log.machine.request(id(2, 1)), RequestView::Granted { attempt: 2, .. }));
 }
 
-/// The same under a session, while the request waits and when it is granted.
+/// Covers both a waiting and a granted request in a session.
 #[test]
 fn late_cancel_does_not_affect_later_attempt_in_session() {
     let mut log = TestLog::bootstrapped();
@@ -30,7 +30,7 @@ fn late_cancel_does_not_affect_later_attempt_in_session() {
     assert!(matches!(log.machine.request(id(2, 1)), RequestView::Granted { attempt: 2, .. }));
 }
 
-/// If the cancel comes first, the later attempt is tried like a new request.
+/// If the cancel is applied first, the later attempt is treated as a new request.
 #[test]
 fn later_attempt_is_granted_after_cancel() {
     let mut log = TestLog::bootstrapped();
@@ -38,15 +38,15 @@ fn later_attempt_is_granted_after_cancel() {
     assert_eq!(log.cancel(1, id(2, 1), 1), CancelOutcome::UndidGrant);
     let second = log.expect_granted(2, with_attempt(try_lock(id(2, 1), "a", 60_000), 2));
     assert_eq!(log.holder_token("a"), Some(second.grants[0].token));
-    // A copy of the cancel, or a delayed first attempt, changes nothing any more.
+    // A duplicate cancel or a delayed first attempt now has no effect.
     assert_eq!(log.cancel(3, id(2, 1), 1), CancelOutcome::Superseded);
     let late = log.expect_rejected(4, try_lock(id(2, 1), "a", 60_000));
     assert_eq!(late, Rejection::Superseded { attempt: 1, by: 2 });
     assert_eq!(log.holder_token("a"), Some(second.grants[0].token));
 }
 
-/// A cancel of a granted convert would take away a lock that was held before. So the grant stays, and the answer names
-/// it.
+/// Undoing a granted conversion would release a lock that was already held. The grant is therefore kept and reported in
+/// the response.
 #[test]
 fn cancelling_upgrade_never_releases_lock() {
     let mut log = TestLog::bootstrapped();
@@ -54,11 +54,11 @@ fn cancelling_upgrade_never_releases_lock() {
     let own = log.expect_granted(0, try_lock_in_session(1, 1, "a", SHARED));
     let other = log.expect_granted(0, try_lock_in_session(2, 1, "a", SHARED));
     let upgrade = convert(id(1, 2), "a", first_token(&own), EXCLUSIVE, WAIT);
-    // While the upgrade waits, its cancel leaves the shared grant.
+    // Canceling a waiting upgrade leaves the shared grant in place.
     log.expect_queued(1, upgrade.clone());
     assert_eq!(log.cancel(2, id(1, 2), 1), CancelOutcome::LeftQueue);
     assert_eq!(log.holder_tokens("a"), [first_token(&own), first_token(&other)]);
-    // Once it is granted, the lock stays with it under the new token.
+    // Once the upgrade is granted, the lock stays held under the new token.
     log.expect_queued(3, with_attempt(upgrade.clone(), 2));
     log.release(4, "a", first_token(&other));
     let upgraded_token = log.holder_token("a").unwrap();
@@ -69,7 +69,6 @@ fn cancelling_upgrade_never_releases_lock() {
     assert_eq!(first_token(&log.expect_granted(8, with_attempt(upgrade, 2))), upgraded_token);
 }
 
-/// A cancel has no deadline, so it works at any time.
 #[test]
 fn cancel_takes_effect_hours_after_acquire() {
     let mut log = TestLog::bootstrapped();
@@ -77,8 +76,8 @@ fn cancel_takes_effect_hours_after_acquire() {
     assert_eq!(log.cancel(20 * 60 * 60 * 1_000, id(1, 1), 1), CancelOutcome::UndidGrant);
 }
 
-/// A Redis client can lose its connection before it has the answer, find its value in the lock through another one, and
-/// extend it. The cancel of the first connection must not end that lock.
+/// A Redis client can lose its connection before the response arrives, find its value in the lock over another
+/// connection, and extend the lock. The cancel for the first connection must not release it.
 #[test]
 fn cancel_unless_renewed_keeps_renewed_dedicated_lease() {
     let cancel_unless_renewed = |request| CancelAcquire { request, attempt: 1, unless_renewed: true };
@@ -94,32 +93,32 @@ fn cancel_unless_renewed_keeps_renewed_dedicated_lease() {
     let outcome = log.apply(4, Operation::CancelAcquire(cancel_unless_renewed(id(1, 2))));
     assert_eq!(outcome, Outcome::Cancelled(CancelOutcome::UndidGrant), "nobody counts on it");
 
-    // A cancel by the client itself always works.
+    // A cancel from the client itself always takes effect.
     let own = log.expect_granted(5, try_lock(id(1, 3), "a", 60_000));
     log.apply(5, renew(own.lease, None));
     assert_eq!(log.cancel(6, id(1, 3), 1), CancelOutcome::UndidGrant);
 
-    // Keep-alives renew a session whether or not the client knows of the grant.
+    // Keep-alives renew a session whether or not the client has learned of the grant.
     log.expect_granted(7, try_lock_in_session(1, 4, "a", Mode::Exclusive));
     log.apply(8, renew(session_id(1), None));
     let outcome = log.apply(9, Operation::CancelAcquire(cancel_unless_renewed(id(1, 4))));
     assert_eq!(outcome, Outcome::Cancelled(CancelOutcome::UndidGrant));
 }
 
-/// A caller that gives up must not leave a lock behind.
+/// A client that abandons an acquire must not leave the lock held.
 #[test]
 fn cancelled_acquire_leaves_no_orphaned_grant_or_wait() {
     let mut log = TestLog::bootstrapped();
-    // The cancel comes after the grant, which is undone.
+    // A cancel after the grant undoes it.
     log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
     assert_eq!(log.cancel(1, id(1, 1), 1), CancelOutcome::UndidGrant);
     assert_eq!(log.holder_token("a"), None);
-    // The cancel comes before the acquire, which has no effect then.
+    // A cancel before the acquire makes the acquire a no-op.
     assert_eq!(log.cancel(2, id(1, 2), 1), CancelOutcome::NotFound);
     let late = log.apply(3, lock_with_wait(id(1, 2), "a", 60_000, 1_000));
     assert_eq!(late, Outcome::Ended(EndedOutcome { reason: LossReason::Cancelled, token: None }));
     assert_eq!(log.holder_token("a"), None);
-    // The cancel comes in the middle of a queue.
+    // A cancel removes a waiter from the middle of the queue.
     log.expect_granted(4, try_lock(id(2, 1), "a", 60_000));
     for client in 3..6 {
         log.expect_queued(4, lock_with_wait(id(client, 1), "a", 60_000, 1_000));
@@ -128,7 +127,7 @@ fn cancelled_acquire_leaves_no_orphaned_grant_or_wait() {
     assert_eq!(log.waiters("a"), [id(3, 1), id(5, 1)]);
 }
 
-/// The same under a session, whose client repeats its cancel until it has the answer.
+/// A session's client retries its cancel until it gets a response.
 #[test]
 fn cancelled_session_wait_leaves_no_orphaned_grant() {
     for granted_before in [false, true] {

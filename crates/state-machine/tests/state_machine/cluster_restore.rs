@@ -1,4 +1,4 @@
-//! A cluster that takes the place of a lost one.
+//! Tests for a cluster that is restored to replace a lost one.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ fn restore_applies_backup_settings_once_in_single_entry() {
     let machine = &log.machine;
     assert_eq!((machine.limits(NAMESPACE).leases_max, machine.limits("another").leases_max), (9, 100));
     assert_eq!((machine.replaced_clusters(), machine.highest_counter()), (&replaced_clusters()[..], COUNTER_START));
-    // A second founding changes nothing, whichever kind it is.
+    // A second bootstrap or restore has no effect.
     let bootstrap =
         BootstrapCluster { cluster: ClusterId(8), counter_start: 1, limits: Limits::default(), level: LEVEL_RESTORE };
     for again in [restore_operation(), Operation::Found(bootstrap)] {
@@ -71,7 +71,7 @@ fn nothing_is_granted_until_grace_period_is_ended() {
     assert_eq!(log.apply(GRACE_PERIOD_MS + 2, Operation::Open), Outcome::Done, "a repeated command");
     log.restore_from_rows(Bounds::default());
     assert_eq!((log.machine.grace_period_left_ms(), log.machine.replaced_clusters()), (None, &replaced_clusters()[..]));
-    // A late copy of a refused attempt gets nothing, the next attempt does.
+    // A late duplicate of a rejected attempt stays rejected, but a new request succeeds.
     assert_eq!(
         log.expect_rejected(GRACE_PERIOD_MS + 3, try_lock(id(1, 1), "a", 60_000)),
         grace_period_rejection(4_001)

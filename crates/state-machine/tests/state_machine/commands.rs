@@ -1,4 +1,4 @@
-//! What each command answers, and what it refuses.
+//! Tests for the outcomes and rejections of each command.
 
 use crate::log::*;
 use crate::session_helpers::*;
@@ -75,7 +75,7 @@ fn invalid_field_is_reported_and_state_is_unchanged() {
         let mut bad = valid();
         change(&mut bad);
         assert_eq!(invalid_field(&log.expect_rejected(1, Operation::Acquire(bad))), *expected);
-        // Only the applied entry changes, in the header row.
+        // Only the last applied entry in the header row changes.
         assert_eq!(log.machine.rows()[1..], before[1..]);
     }
     for (namespace, name, expected) in [("", "a", "namespace"), ("app", "", "name"), ("app", "\r", "name")] {
@@ -107,14 +107,14 @@ fn multi_lock_acquire_is_all_or_nothing() {
     assert_eq!((held.name.as_str(), held.holders[0].token), ("b", b));
     assert_eq!(log.holder_token("a"), None);
     log.expect_queued(2, both(2, Wait::For { wait_ms: 10_000 }));
-    // The blocked request keeps its other lock idle, so that no request overtakes it there.
+    // The blocked request keeps its other lock idle, so that it cannot be overtaken there.
     assert!(matches!(log.apply(3, try_lock(id(3, 1), "a", 5_000)), Outcome::Held(held) if held.holders.is_empty()));
     log.release(4, "b", b);
     let (_, granted) = log.last_grants().remove(0);
     let names: Vec<&str> = granted.grants.iter().map(|grant| grant.name.as_str()).collect();
     assert_eq!(names, ["a", "b"]);
     assert!(granted.grants[0].token < granted.grants[1].token);
-    // The lease lives until its last lock is released. The request is answered with what is left.
+    // The lease lasts until its last lock is released. A duplicate request returns the remaining grants.
     log.release(5, "a", granted.grants[0].token);
     let rest = log.expect_granted(6, both(2, Wait::Try));
     assert_eq!(*rest.grants, granted.grants[1..]);
@@ -128,7 +128,7 @@ fn later_attempt_rearms_wait_and_keeps_queue_position() {
     let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000)).grants[0].token;
     assert_eq!(log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000)).ahead, 0);
     assert_eq!(log.expect_queued(0, lock_with_wait(id(3, 1), "a", 60_000, 9_000)).ahead, 1);
-    // The same attempt again re-arms nothing, and ends no other call.
+    // A duplicate of the same attempt neither extends the wait nor ends another call.
     assert_eq!(log.expect_queued(500, lock_with_wait(id(2, 1), "a", 60_000, 1_000)).deadline, LogTime(1_000));
     assert!(log.events.is_empty());
     let rearmed = log.expect_queued(1_000, with_attempt(lock_with_wait(id(2, 1), "a", 60_000, 1_000), 2));
@@ -165,7 +165,7 @@ fn later_try_lock_attempt_removes_request_from_queue() {
     assert!(matches!(&log.events[..], [Event { kind: EventKind::WaitEnded { attempt: 1, .. }, .. }]));
 }
 
-/// A client could otherwise open them in one namespace after the other.
+/// Otherwise a client could bypass the limit by using more namespaces.
 #[test]
 fn cluster_lease_limit_applies_to_sessions_across_namespaces() {
     let mut log = TestLog::bootstrapped_with(Limits::default(), Bounds { leases_max: 1, ..Bounds::default() });
@@ -184,7 +184,7 @@ fn capacity_limits_reject_acquires_but_not_releases_or_renewals() {
     let mut log = TestLog::bootstrapped_with(limits, Bounds::default());
     let limit_reached = |limit: &str, max| Rejection::LimitReached { limit: limit.into(), max };
     let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
-    // A waiter counts, because it will make a lease.
+    // A waiter counts toward the limit because it will create a lease.
     log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
     assert_eq!(log.expect_rejected(0, try_lock(id(3, 1), "b", 60_000)), limit_reached("leases_max", 2));
     let lowered = Limits { leases_max: 0, ttl_ms_max: 200, name_bytes_max: 0, ..Limits::default() };
@@ -192,7 +192,7 @@ fn capacity_limits_reject_acquires_but_not_releases_or_renewals() {
     assert_eq!(log.renew(1, first.lease, None), alive_outcome(60_000));
     let too_long = RenewOutcome::TtlOutOfRange { min_ms: 100, max_ms: 200 };
     assert_eq!(log.renew(1, first.lease, Some(70_000)), too_long);
-    // The wait was admitted before, so it still ends with a grant.
+    // The waiter was queued before the limits were lowered, so it is still granted.
     assert!(log.release(2, "a", first.grants[0].token).released);
     assert_eq!(log.last_grants().len(), 1);
     let raised = Limits { waiters_per_lock_max: 1, ..Limits::default() };
@@ -216,7 +216,7 @@ fn full_instance_table_rejects_new_instances_without_evicting() {
     assert_eq!(log.expect_rejected(1, try_lock(id(3, 1), "c", 1_000)), rejection);
     assert_eq!(log.expect_rejected(1, cancel(id(3, 1), 1)), rejection);
     log.expect_granted(2, try_lock(id(1, 2), "c", 1_000));
-    // Marks are forgotten in log time, which makes room.
+    // Low-water marks expire in log time, which frees capacity.
     log.expect_granted(REQUEST_RETENTION_MS + 1, try_lock(id(3, 1), "d", 1_000));
     assert_eq!(log.expect_rejected(REQUEST_RETENTION_MS + 2, try_lock(id(4, 1), "e", 1_000)), rejection);
 }
@@ -254,7 +254,7 @@ fn format_level_can_only_increase() {
     log.expect_granted(0, shared);
     let below = log.expect_rejected(0, Operation::SetLevel(SetLevel { level: LEVEL_MIN }));
     assert_eq!(below, Rejection::Level { needed: LEVEL_MIN, level: LEVEL_MAX });
-    // The tables do not check what this build supports. Otherwise nodes of different builds would diverge.
+    // The state machine does not check which levels this build supports, or nodes on different builds would diverge.
     assert_eq!(log.apply(0, Operation::SetLevel(SetLevel { level: LEVEL_MAX + 1 })), Outcome::Done);
 }
 
@@ -267,7 +267,7 @@ fn cancel_does_not_scan_long_queue() {
         log.apply_entry(0, (start..start + 1_000).map(|n| lock_with_wait(id(n, 1), "a", 60_000, 30_000)).collect());
     }
     assert_eq!(log.machine.lock(NAMESPACE, "a").map(|lock| lock.waiters.len()), Some(WAITER_COUNT as usize));
-    // From the end, so that all others are ahead of each of them.
+    // Cancel from the back, so that each waiter has all remaining ones ahead of it.
     for start in (1..=WAITER_COUNT).rev().step_by(1_000) {
         let outcomes = log.apply_entry(1, (0..1_000).map(|n| cancel(id(start - n, 1), 1)).collect());
         assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Cancelled(CancelOutcome::LeftQueue)));
@@ -275,8 +275,8 @@ fn cancel_does_not_scan_long_queue() {
     assert_eq!(log.waiters("a"), []);
 }
 
-/// A try is refused without a log entry only if the log could say nothing else. A session of another namespace is
-/// refused as invalid.
+/// A try-lock is denied without a log entry only if applying it could have no other outcome. A session from another
+/// namespace must be rejected as invalid instead.
 #[test]
 fn try_lock_precheck_skips_session_of_other_namespace() {
     let mut log = TestLog::bootstrapped();
@@ -292,7 +292,7 @@ fn try_lock_precheck_skips_session_of_other_namespace() {
     assert!(!busy(elsewhere(try_lock_in_session(2, 1, "a", EXCLUSIVE))), "its session is not open there");
 }
 
-/// Followers must hear of these entries at once, because calls may wait for them there.
+/// These entries must reach followers immediately, because calls there may be waiting for them.
 #[test]
 fn effects_report_whether_entry_ended_waits() {
     let mut log = TestLog::bootstrapped();

@@ -1,10 +1,10 @@
-//! Converts a shared grant into an exclusive one.
+//! Tests for upgrading a shared grant to exclusive.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// A repeated upgrade must not make a token that its client does not know.
+/// A duplicate upgrade must not issue a token that the client never receives.
 #[test]
 fn duplicate_upgrade_does_not_issue_another_token() {
     let mut log = TestLog::bootstrapped();
@@ -21,12 +21,12 @@ fn duplicate_upgrade_does_not_issue_another_token() {
     assert_eq!(log.expect_granted(5, upgrade.clone()).grants, granted.grants);
     assert_eq!(log.expect_granted(6, with_attempt(upgrade.clone(), 2)).grants, granted.grants);
     assert_eq!(log.holder_tokens("a"), [first_token(&granted)]);
-    // The shared grant cannot be upgraded a second time. Its request says what became of it.
+    // The shared grant cannot be upgraded twice. Its original request reports that it was converted.
     let second = log.expect_rejected(7, convert(id(1, 3), "a", first_token(&own), EXCLUSIVE, WAIT));
     assert!(matches!(second, Rejection::NotHeld { .. }), "{second:?}");
     let converted = EndedOutcome { reason: LossReason::Converted, token: Some(first_token(&own)) };
     assert_eq!(log.apply(8, try_lock_in_session(1, 1, "a", SHARED)), Outcome::Ended(converted));
-    // After the release, a repeated send takes nothing.
+    // After the release, a retry acquires nothing.
     log.release(9, "a", first_token(&granted));
     let ended = EndedOutcome { reason: LossReason::Released, token: Some(first_token(&granted)) };
     assert_eq!(log.apply(10, with_attempt(upgrade, 2)), Outcome::Ended(ended));
@@ -35,7 +35,7 @@ fn duplicate_upgrade_does_not_issue_another_token() {
     assert_eq!(first_token(&next).0, first_token(&granted).0 + 1, "no token was given out in between");
 }
 
-/// Two upgrades would wait for each other for ever, with or without actors.
+/// Two upgrades would wait for each other forever, with or without actors.
 #[test]
 fn second_upgrade_returns_deadlock_and_keeps_shared_grant() {
     let mut log = TestLog::bootstrapped();
@@ -50,8 +50,8 @@ fn second_upgrade_returns_deadlock_and_keeps_shared_grant() {
     assert_eq!(log.granted_requests(), [id(1, 2)]);
 }
 
-/// What is due on a lock ends while a convert is checked. This can let another upgrade of the same token in. The
-/// convert must not wait for a grant that does not exist any more: to grant it would stop every node.
+/// Checking a conversion expires overdue items on the lock, which can unblock another upgrade of the same token. The
+/// conversion must not then queue for a grant that no longer exists, because granting it would crash every node.
 #[test]
 fn conversion_returns_not_held_if_expiry_grants_earlier_upgrade() {
     let bounds = Bounds { expiries_with_commands_max: 1, expiries_per_command: 0, ..Bounds::default() };
@@ -59,7 +59,7 @@ fn conversion_returns_not_held_if_expiry_grants_earlier_upgrade() {
     let shared =
         |request, ttl_ms| modify_acquire(try_lock(request, "a", ttl_ms), |acquire| acquire.locks[0].mode = SHARED);
     let first = log.expect_granted(0, shared(id(1, 1), 60_000));
-    // This expires first, and uses up the expiries of the entry.
+    // This lease expires first and uses up the entry's expiry budget.
     log.expect_granted(0, try_lock(id(2, 1), "x", 100));
     log.expect_granted(0, shared(id(3, 1), 100));
     log.expect_queued(1, convert(id(1, 2), "a", first_token(&first), EXCLUSIVE, WAIT));

@@ -1,22 +1,22 @@
-//! A waiter whose wait or session has ended gets no lock, and blocks no other waiter.
+//! Tests that a waiter whose wait or session has expired is not granted the lock and does not block others.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// As in etcd #11456, a waiter can end in the entry that frees its lock.
+/// A waiter can expire in the entry that frees its lock (see etcd #11456).
 #[test]
 fn expired_waiter_is_skipped_on_release() {
     let mut log = TestLog::bootstrapped();
     let held = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
     log.expect_queued(0, lock_with_wait(id(2, 1), "a", 5_000, 1_000));
     log.expect_queued(0, lock_with_wait(id(3, 1), "a", 5_000, 9_000));
-    // The wait of client 2 ends in the entry in which the lock is released.
+    // Client 2's wait expires in the entry that releases the lock.
     log.apply(1_001, release("a", held.grants[0].token));
     assert_eq!(log.last_grants().iter().map(|(request, _)| *request).collect::<Vec<_>>(), [id(3, 1)]);
 }
 
-/// As in hiqlite #352, where a dead waiter blocked the key.
+/// See hiqlite #352, where a dead waiter blocked the key.
 #[test]
 fn expired_waiters_do_not_block_later_requests() {
     let mut log = TestLog::bootstrapped();
@@ -29,7 +29,6 @@ fn expired_waiters_do_not_block_later_requests() {
     log.expect_granted(1_001, try_lock(id(20, 1), "a", 1_000));
 }
 
-/// The same when the session of the waiter ends.
 #[test]
 fn waiter_with_expired_session_is_skipped_on_release() {
     let mut log = TestLog::bootstrapped();
@@ -39,7 +38,7 @@ fn waiter_with_expired_session_is_skipped_on_release() {
     let held = log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
     log.expect_queued(0, wait_in_session(2, 1, "a", EXCLUSIVE, 20_000));
     log.expect_queued(0, wait_in_session(3, 1, "a", EXCLUSIVE, 20_000));
-    // Session 2 is due in the entry that releases the lock. Its wait is not.
+    // Session 2 expires in the entry that releases the lock, before its wait times out.
     log.apply(1_001, release("a", first_token(&held)));
     assert_eq!(log.granted_requests(), [id(3, 1)]);
     assert_eq!(log.ended_waits(), [(id(2, 1), LossReason::Expired, false)]);
@@ -49,7 +48,7 @@ fn waiter_with_expired_session_is_skipped_on_release() {
     assert_eq!(again, Rejection::NoSession { session: session_id(2), reason: Some(LossReason::Expired) });
 }
 
-/// The dead waiter is the first one of two queues. Those behind it are granted as soon as its session ends.
+/// The waiter is at the front of its queues. The waiters behind it are granted as soon as its session expires.
 #[test]
 fn expired_multi_lock_waiter_leaves_both_queues() {
     let mut log = TestLog::bootstrapped();
@@ -67,7 +66,7 @@ fn expired_multi_lock_waiter_leaves_both_queues() {
     assert!(log.waiters("a").is_empty());
 }
 
-/// The waiter was granted the lock and has never been heard of since.
+/// The waiter is granted the lock but never renews its session.
 #[test]
 fn granted_waiter_loses_lock_when_its_session_expires() {
     let mut log = TestLog::bootstrapped();

@@ -1,11 +1,11 @@
-//! When leases, sessions and waits end.
+//! Tests for the expiry of leases, sessions and waits.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// As in Atomix #544, nothing would expire while no commands come. So the leader knows the earliest deadline and writes
-/// a tick.
+/// Without commands, nothing would expire (see Atomix #544). The leader therefore tracks the earliest deadline and
+/// proposes a tick.
 #[test]
 fn empty_entry_expires_overdue_lease() {
     let mut log = TestLog::bootstrapped();
@@ -17,7 +17,6 @@ fn empty_entry_expires_overdue_lease() {
     assert_eq!(log.holder_token("a"), None);
 }
 
-/// A lease must not lose the millisecond in which it ends.
 #[test]
 fn lease_is_valid_through_its_last_millisecond() {
     let mut log = TestLog::bootstrapped();
@@ -27,7 +26,6 @@ fn lease_is_valid_through_its_last_millisecond() {
     log.expect_granted(2_008, try_lock(id(2, 2), "a", 1_000));
 }
 
-/// The same for a session, with its grants.
 #[test]
 fn session_is_valid_through_its_last_millisecond() {
     let mut log = TestLog::bootstrapped();
@@ -38,7 +36,7 @@ fn session_is_valid_through_its_last_millisecond() {
     log.expect_granted(1_001, try_lock_in_session(2, 2, "a", EXCLUSIVE));
 }
 
-/// All expiries come before all grants.
+/// Within an entry, all expiries are processed before any grants.
 #[test]
 fn waiter_expiring_in_same_entry_is_not_granted() {
     for (wait_ms, granted) in [(999, false), (1_000, false), (1_001, true)] {
@@ -50,7 +48,6 @@ fn waiter_expiring_in_same_entry_is_not_granted() {
     }
 }
 
-/// The same for a waiter whose session is due.
 #[test]
 fn waiter_whose_session_expires_in_same_entry_is_not_granted() {
     for (ttl_ms, granted) in [(999, false), (1_000, false), (1_001, true)] {
@@ -65,7 +62,7 @@ fn waiter_whose_session_expires_in_same_entry_is_not_granted() {
     }
 }
 
-/// The same if the entry has to leave the expiry of the waiter to a later one.
+/// The waiter must not be granted even if the expiry budget defers its removal to a later entry.
 #[test]
 fn overdue_waiter_is_not_granted_when_expiry_budget_is_exhausted() {
     let bounds = Bounds { expiries_per_entry_max: 1, expiries_per_command: 0, ..Bounds::default() };
@@ -78,7 +75,7 @@ fn overdue_waiter_is_not_granted_when_expiry_budget_is_exhausted() {
     assert!(log.waiters("a").is_empty());
 }
 
-/// The same for the session of a waiter, which waits for two locks. A living waiter stands behind it at the other one.
+/// The expired session waits for two locks, and a live waiter is queued behind it for the second.
 #[test]
 fn overdue_session_is_not_granted_when_expiry_budget_is_exhausted() {
     let bounds = Bounds { expiries_per_entry_max: 1, expiries_per_command: 0, ..Bounds::default() };
@@ -90,14 +87,14 @@ fn overdue_session_is_not_granted_when_expiry_budget_is_exhausted() {
     let both = Operation::Acquire(new_acquire(id(2, 1), &["a", "b"], 1, WAIT));
     log.expect_queued(0, in_session(both, 2));
     log.expect_queued(0, wait_in_session(3, 1, "b", SHARED, 20_000));
-    // The bound lets only session 1 expire. This frees a lock, which touches session 2, which lets session 3 in.
+    // The budget covers only session 1. Freeing its lock expires session 2 on demand, which unblocks session 3.
     log.tick(1_001);
     assert_eq!(log.granted_requests(), [id(3, 1)]);
     assert_eq!(log.holder_token("a"), None);
     assert_eq!(log.machine.session(session_id(2)), None);
 }
 
-/// What a command touches ends first, even if the entry has left its expiry to a later one.
+/// An overdue item expires as soon as a command accesses it, even if the budget had deferred its expiry.
 #[test]
 fn commands_lazily_expire_overdue_lease_or_request() {
     let bounds = lazy_expiry_bounds();
@@ -131,13 +128,13 @@ fn commands_lazily_expire_overdue_lease_or_request() {
     start(&mut log);
     assert_eq!(log.cancel(1_001, id(1, 1), 1), CancelOutcome::NotFound);
 
-    // The record of an ended request is forgotten like this too.
+    // The record of an ended request is also removed on access.
     let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
     log.cancel(0, id(1, 1), 1);
     log.expect_granted(REQUEST_RETENTION_MS + 1, try_lock(id(1, 1), "a", 1_000));
 }
 
-/// The same for a session and what hangs on it.
+/// Covers a session and its grants.
 #[test]
 fn commands_lazily_expire_overdue_session() {
     let bounds = lazy_expiry_bounds();
@@ -166,12 +163,12 @@ fn commands_lazily_expire_overdue_session() {
     assert_eq!(outcome, Outcome::ValueSet(SetValueOutcome::NotHeld { reason: expired }));
     let (mut log, _) = start();
     assert_eq!(log.renew(1_001, session_id(1), None), RenewOutcome::Gone { reason: expired });
-    // A writer is not blocked by the reader.
+    // The expired reader does not block a writer.
     let (mut log, _) = start();
     log.expect_granted(1_001, try_lock(id(2, 1), "a", 1_000));
 }
 
-/// As in etcd #9360, where a mass expiry blocked everything.
+/// See etcd #9360, where a mass expiry blocked all requests.
 #[test]
 fn mass_expiry_is_spread_over_entries_without_blocking_acquires() {
     let mut log = TestLog::bootstrapped();
@@ -183,22 +180,22 @@ fn mass_expiry_is_spread_over_entries_without_blocking_acquires() {
     log.tick(1_001);
     let ended = log.events.iter().filter(|e| matches!(e.kind, EventKind::Lost { .. })).count();
     assert_eq!(ended, EXPIRIES_PER_ENTRY_MAX);
-    // A command that touches a due lease does not find it held.
+    // An overdue lease does not block an acquire of its lock.
     let late = log.expect_granted(1_001, try_lock(id(LEASE_COUNT, 1), "lock-9999", 1_000));
     assert_eq!(log.release(1_001, "lock-9999", late.grants[0].token), released_outcome());
-    // These two entries had commands, so they ended fewer. The second one also ended one by touching it. After so many
-    // more entries only marks are left, which are due later.
+    // Those two entries had commands and therefore a smaller budget. One more lease expired on access. After the
+    // remaining entries, only low-water marks are left, and they expire later.
     let left = LEASE_COUNT as usize - EXPIRIES_PER_ENTRY_MAX - 2 * EXPIRIES_WITH_COMMANDS_MAX - 1;
     (1..left.div_ceil(EXPIRIES_PER_ENTRY_MAX)).for_each(|_| log.tick(1_001));
     assert_eq!(log.machine.earliest_deadline(), Some(LogTime(1_000)), "the bound is in force");
     log.tick(1_001);
     assert!(log.machine.earliest_deadline() > Some(LogTime(1_001)));
-    // The hash agrees with the rows, although they were counted at different times.
+    // The hash matches the rows even though they were hashed at different times.
     log.restore_from_rows(Bounds::default());
 }
 
-/// As in etcd #9360, but with sessions, and with commands between the expiries. Each entry ends some of them, and locks
-/// are granted, released and handed over as usual.
+/// The scenario of etcd #9360, with sessions and with commands between the expiries. Each entry expires some leases
+/// while locks are granted and released as usual.
 #[test]
 fn grants_continue_during_mass_expiry() {
     const EXPIRING_LEASE_COUNT: u64 = 50_000;
@@ -236,7 +233,7 @@ fn grants_continue_during_mass_expiry() {
             granted_in_round = Some(round);
         }
         assert_eq!(log.release(1_001, &name, first_token(granted)), released_outcome());
-        // The release was an entry of its own, which ended some more.
+        // The release was a separate entry, which expired more leases.
         ended += log
             .events
             .iter()

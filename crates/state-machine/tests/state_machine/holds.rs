@@ -1,4 +1,4 @@
-//! Holds whose requests are repeated, late or reordered, on both sides of [`LEVEL_HOLD_ORDER`].
+//! Tests for holds with duplicated, late or reordered requests, both below and at [`LEVEL_HOLD_ORDER`].
 
 use leasehold_state_machine::*;
 
@@ -31,14 +31,14 @@ fn end_hold(log: &mut TestLog, at: u64) -> ReleaseOutcome {
     }
 }
 
-/// A log in which another client holds `a`, and its token.
+/// Returns a log in which another client holds `a`, and that client's token.
 fn log_with_held_lock(level: u32) -> (TestLog, FencingToken) {
     let mut log = TestLog::bootstrapped_at_level(level);
     let token = log.expect_granted(0, try_lock(id(1, 1), "a", DAY_MS)).grants[0].token;
     (log, token)
 }
 
-/// For how long the hold gets the lock if it is released at 100 ms, after these requests at 0 ms.
+/// Applies `sends` at 0 ms, releases the lock at 100 ms, and returns the TTL granted to the hold.
 fn granted_ttl_ms(level: u32, sends: &[(Attempt, u64)]) -> u64 {
     let (mut log, token) = log_with_held_lock(level);
     for (send, ttl_ms) in sends {

@@ -1,11 +1,10 @@
-//! An attempt that was refused stays refused, and so do those before it. Otherwise a delayed copy could be granted
-//! although no caller waits for it, and would keep the lock until its lease ends.
+//! Tests that a rejected attempt stays rejected, as do earlier attempts. Otherwise a delayed duplicate could be granted
+//! with no client waiting for it, and would hold the lock until its lease expired.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// A later attempt was told that the lock is held.
 #[test]
 fn delayed_attempt_is_superseded_by_denied_try_lock() {
     let mut log = TestLog::bootstrapped();
@@ -14,13 +13,12 @@ fn delayed_attempt_is_superseded_by_denied_try_lock() {
     assert!(matches!(outcome, Outcome::Held(_)));
     log.release(2, "a", held.grants[0].token);
     assert_eq!(log.expect_rejected(3, try_lock(id(2, 1), "a", 60_000)), Rejection::Superseded { attempt: 1, by: 2 });
-    // A copy of that attempt gets nothing either. The next attempt does.
+    // A duplicate of that attempt is denied too. The next attempt succeeds.
     assert!(matches!(log.apply(4, with_attempt(try_lock(id(2, 1), "a", 60_000), 2)), Outcome::Held(_)));
     assert_eq!(log.holder_token("a"), None);
     log.expect_granted(5, with_attempt(try_lock(id(2, 1), "a", 60_000), 3));
 }
 
-/// A later attempt was told that a limit is reached.
 #[test]
 fn delayed_attempt_is_superseded_by_limit_rejection() {
     let limits = Limits { leases_max: 1, ..Limits::default() };
@@ -29,7 +27,7 @@ fn delayed_attempt_is_superseded_by_limit_rejection() {
     let limit_reached = Rejection::LimitReached { limit: "leases_max".into(), max: 1 };
     assert_eq!(log.expect_rejected(1, with_attempt(try_lock(id(2, 1), "b", 60_000), 2)), limit_reached);
     log.release(2, "a", held.grants[0].token);
-    // There is room now. Neither attempt gets anything, also after a restart. The next one does.
+    // Capacity is now available, but both attempts stay rejected, even after a restart. The next attempt succeeds.
     for _ in 0..2 {
         assert_eq!(
             log.expect_rejected(3, try_lock(id(2, 1), "b", 60_000)),
@@ -44,7 +42,6 @@ fn delayed_attempt_is_superseded_by_limit_rejection() {
     log.expect_granted(6, with_attempt(try_lock(id(2, 1), "b", 60_000), 3));
 }
 
-/// A later attempt was told that it would close a cycle.
 #[test]
 fn delayed_attempt_is_superseded_by_deadlock_rejection() {
     let mut log = TestLog::bootstrapped();
@@ -57,7 +54,7 @@ fn delayed_attempt_is_superseded_by_deadlock_rejection() {
     let Outcome::Deadlock(deadlock) = &outcome else { panic!("{outcome:?}") };
     let steps: Vec<_> = deadlock.cycle.iter().map(|step| (step.lease, &*step.actor, &*step.name)).collect();
     assert_eq!(steps, [(session_id(2), "y", "a"), (session_id(1), "x", "b")]);
-    // Nothing blocks the request now. Neither attempt gets anything, also after a restart. The next one does.
+    // The lock is now free, but both attempts stay rejected, even after a restart. The next attempt succeeds.
     log.release(3, "a", first_token(&a));
     for at in [4, 6] {
         assert_eq!(log.expect_rejected(at, closing.clone()), Rejection::Superseded { attempt: 1, by: 2 });
@@ -68,7 +65,7 @@ fn delayed_attempt_is_superseded_by_deadlock_rejection() {
     log.expect_granted(8, with_attempt(closing, 3));
 }
 
-/// A later attempt named another limit of permits, or a session that was not open yet.
+/// The later attempt specifies a conflicting permit limit, or a session that is not open yet.
 #[test]
 fn delayed_attempt_is_superseded_by_permit_or_session_rejection() {
     let permits = |limit| Mode::Permits { permits: 1, limit };
@@ -94,7 +91,6 @@ fn delayed_attempt_is_superseded_by_permit_or_session_rejection() {
     log.expect_granted(10, with_attempt(early, 3));
 }
 
-/// A later attempt met a lock-delay.
 #[test]
 fn delayed_attempt_is_superseded_by_denial_during_lock_delay() {
     let mut log = TestLog::bootstrapped();
@@ -109,7 +105,7 @@ fn delayed_attempt_is_superseded_by_denial_during_lock_delay() {
     log.expect_granted(1_502, with_attempt(try_lock(id(2, 1), "a", 1_000), 3));
 }
 
-/// The first attempt was told that the queue is full. Its own copy does not wait later.
+/// A duplicate of an attempt that found the queue full is not queued later.
 #[test]
 fn attempt_rejected_for_full_queue_stays_rejected() {
     let limits = Limits { waiters_per_lock_max: 1, ..Limits::default() };
@@ -125,7 +121,7 @@ fn attempt_rejected_for_full_queue_stays_rejected() {
     assert_eq!(log.waiters("a"), [id(3, 1)]);
 }
 
-/// The record of a refusal goes with time, by the mark, or by a cancel, like that of an ended request.
+/// Like a tombstone, a recorded rejection is removed by expiry, by the low-water mark, or by a cancel.
 #[test]
 fn recorded_rejection_is_cleared_by_time_low_water_mark_or_cancel() {
     let limits = Limits { leases_max: 1, ..Limits::default() };
@@ -154,14 +150,14 @@ fn recorded_rejection_is_cleared_by_time_low_water_mark_or_cancel() {
     assert_eq!(log.apply(4, try_lock(id(2, 1), "b", 60_000)), cancelled);
 }
 
-/// If it were refused for want of room, the record would keep the number of the earlier attempt.
+/// If it were rejected for lack of capacity, the record would keep the earlier attempt number.
 #[test]
 fn later_attempt_of_known_id_bypasses_full_instance_table() {
     let bounds = Bounds { instances_max: 1, ..Bounds::default() };
     let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
     log.expect_granted(0, try_lock(id(1, 1), "a", 10 * REQUEST_RETENTION_MS));
     log.expect_queued(1, lock_with_wait(id(1, 2), "a", 60_000, 10_000));
-    // The record of the wait outlives the mark of its instance, and another instance takes the room of the mark.
+    // The request record outlives its instance's low-water mark, and another instance takes the freed slot.
     log.tick(10_002);
     log.expect_granted(REQUEST_RETENTION_MS + 2, try_lock(id(2, 1), "b", 1_000));
     let full = Rejection::LimitReached { limit: "instances_max".into(), max: 1 };

@@ -1,4 +1,4 @@
-//! Limits that are changed one by one.
+//! Tests for changing individual limits.
 
 use leasehold_state_machine::{
     Bounds, ChangeLimits, LEVEL_CHANGE_LIMITS, Limit, LimitChange, LimitChangeOutcome, Limits, NamespaceUsage,
@@ -50,7 +50,7 @@ fn namespace_inherits_cluster_limits_unless_overridden() {
     assert_eq!(log.machine.limits(NAMESPACE), log.machine.limits("another"));
 }
 
-/// Both kinds of rows, one after the other, between two checkpoints and in different ones.
+/// Switches between the two kinds of row, both within one checkpoint and across checkpoints.
 #[test]
 fn alternating_set_and_change_limits_keeps_rows_consistent() {
     for checkpoint in [false, true] {
@@ -90,7 +90,7 @@ fn invalid_limit_change_is_rejected_atomically() {
         let range = limit.range();
         let beyond = [range.lowest.checked_sub(1), range.highest.checked_add(1)];
         for value in beyond.into_iter().flatten() {
-            // The good one beside it is not changed either.
+            // The valid change in the same command is not applied either.
             let rejection =
                 log.expect_rejected(0, change_limits(None, &[(Limit::LeasesMax, Some(5)), (limit, Some(value))]));
             assert_eq!(invalid_field(&rejection), "changes[1].value", "{rejection}");

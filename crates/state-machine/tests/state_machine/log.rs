@@ -1,4 +1,4 @@
-//! A state machine with a log of its own, and shorthands for commands.
+//! A test harness that applies entries to a state machine, and helpers for building commands.
 #![allow(unreachable_pub, dead_code)]
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use leasehold_state_machine::{
 pub const COUNTER_START: u64 = 1000;
 pub const NAMESPACE: &str = "app";
 
-/// Due items end only when a command touches them.
+/// Returns bounds under which overdue items expire only when a command accesses them.
 pub fn lazy_expiry_bounds() -> Bounds {
     Bounds { expiries_per_entry_max: 0, expiries_per_command: 0, ..Bounds::default() }
 }
@@ -25,7 +25,7 @@ pub struct TestLog {
 }
 
 impl TestLog {
-    /// A cluster that was founded at log time 0 with default limits.
+    /// Returns a cluster bootstrapped at log time 0 with default limits.
     pub fn bootstrapped() -> Self {
         Self::bootstrapped_with(Limits::default(), Bounds::default())
     }
@@ -34,7 +34,6 @@ impl TestLog {
         Self::empty(bounds).bootstrap(limits, LEVEL_MAX)
     }
 
-    /// The same at this format level.
     pub fn bootstrapped_at_level(level: u32) -> Self {
         Self::empty(Bounds::default()).bootstrap(Limits::default(), level)
     }
@@ -54,7 +53,7 @@ impl TestLog {
         self.machine.now().0
     }
 
-    /// Applies one entry that its leader has stamped.
+    /// Applies one entry stamped by the current leader.
     pub fn apply_entry(&mut self, at: u64, operations: Vec<Operation>) -> Vec<Outcome> {
         let leader = self.leader;
         self.apply_entry_stamped_by(at, leader, operations)
@@ -78,7 +77,7 @@ impl TestLog {
         outcomes
     }
 
-    /// One command in an entry of its own.
+    /// Applies an entry with a single command.
     pub fn apply(&mut self, at: u64, operation: Operation) -> Outcome {
         self.apply_entry(at, vec![operation]).remove(0)
     }
@@ -129,7 +128,7 @@ impl TestLog {
         }
     }
 
-    /// The token of the only holder.
+    /// Returns the token of the first holder, if any.
     pub fn holder_token(&self, name: &str) -> Option<FencingToken> {
         self.machine.lock(NAMESPACE, name).and_then(|lock| lock.holders.first().map(|holder| holder.token))
     }
@@ -138,7 +137,7 @@ impl TestLog {
         self.machine.lock(NAMESPACE, name).map_or_else(Vec::new, |l| l.waiters.iter().map(|w| w.request).collect())
     }
 
-    /// The grants of the last entry, in order.
+    /// Returns the grants made by the last entry, in order.
     pub fn last_grants(&self) -> Vec<(RequestId, GrantOutcome)> {
         let granted = |event: &Event| match &event.kind {
             EventKind::Granted { request, granted, .. } => Some((*request, granted.clone())),
@@ -147,7 +146,7 @@ impl TestLog {
         self.events.iter().filter_map(granted).collect()
     }
 
-    /// Writes all rows, reads them back, and goes on with the copy.
+    /// Replaces the state machine with a copy rebuilt from its rows.
     pub fn restore_from_rows(&mut self, bounds: Bounds) {
         let hash = self.machine.state_hash();
         let rows = self.machine.rows();
@@ -214,17 +213,17 @@ pub fn release(name: &str, token: FencingToken) -> Operation {
     Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false })
 }
 
-/// The outcome of a release that ended its grant.
+/// Returns the outcome of a successful release.
 pub fn released_outcome() -> ReleaseOutcome {
     ReleaseOutcome { released: true, reason: None, still_held: false }
 }
 
-/// The outcome of a release whose grant had ended before.
+/// Returns the outcome of releasing a grant that had already ended.
 pub fn not_released_outcome(reason: Option<LossReason>) -> ReleaseOutcome {
     ReleaseOutcome { released: false, reason, still_held: false }
 }
 
-/// The outcome of a renewal.
+/// Returns the outcome of a successful renewal.
 pub fn alive_outcome(left_ms: u64) -> RenewOutcome {
     RenewOutcome::Alive { left_ms, forced: 0 }
 }

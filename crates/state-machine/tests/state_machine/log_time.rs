@@ -1,10 +1,10 @@
-//! Only stamps of the present leader move log time, and never back.
+//! Tests that only the current leader's timestamps advance log time, and that it never goes backward.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// As in etcd #15247 and #12528, where the clock or the revocations of a deposed leader reached the log.
+/// See etcd #15247 and #12528, where a deposed leader's clock or revocations reached the log.
 #[test]
 fn timestamp_from_deposed_leader_does_not_advance_log_time() {
     let mut log = TestLog::bootstrapped();
@@ -18,7 +18,7 @@ fn timestamp_from_deposed_leader_does_not_advance_log_time() {
     assert_eq!(log.holder_token("a"), None);
 }
 
-/// As in etcd #9395 and #20273, where repeated changes of the leader kept leases alive.
+/// See etcd #9395 and #20273, where repeated leader changes kept leases alive.
 #[test]
 fn leader_changes_do_not_renew_leases() {
     let mut log = TestLog::bootstrapped();
@@ -34,7 +34,6 @@ fn leader_changes_do_not_renew_leases() {
     assert_eq!(log.holder_token("a"), None);
 }
 
-/// The same for sessions.
 #[test]
 fn leader_changes_do_not_renew_sessions() {
     let mut log = TestLog::bootstrapped();
@@ -44,7 +43,7 @@ fn leader_changes_do_not_renew_sessions() {
         log.leader = LeaderStamp { term, node: term % 3 };
         log.index += 1;
         log.machine.apply_blank(EntryId { leader: log.leader, index: log.index });
-        // A repeated command to open the session renews nothing either. Clients send it to the new leader.
+        // Clients retry `OpenSession` on the new leader, and the duplicate must not renew the session either.
         let opened = log.apply(term * 100, open_session(session_id(1), 1_000));
         assert_eq!(opened, Outcome::Opened(OpenSessionOutcome { left_ms: 1_000 - term * 100 }));
     }
@@ -52,8 +51,8 @@ fn leader_changes_do_not_renew_sessions() {
     assert_eq!(log.holder_token("a"), None);
 }
 
-/// As in etcd #12291, where steps of a wall clock changed leases, and databend #18318, where a change of the leader
-/// moved log time back.
+/// See etcd #12291, where wall clock jumps affected leases, and databend #18318, where a leader change moved log time
+/// backward.
 #[test]
 fn log_time_never_goes_backward() {
     let mut log = TestLog::bootstrapped();

@@ -1,4 +1,4 @@
-//! The longest lease, for which a cluster waits that takes the place of this one.
+//! Tests for finding the longest lease, which determines the grace period after a restore.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::session_helpers::session_id;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// An hour is more than this allows.
+/// Lowers the maximum TTL to less than `HOUR_MS`.
 fn lower_max_ttl() -> Operation {
     change_limits(None, &[(Limit::TtlMsMax, Some(30_000))])
 }
@@ -52,7 +52,7 @@ fn scan_includes_lease_granted_after_last_chunk_if_limits_change() {
     assert_eq!(scan.finish(&log.machine), HOUR_MS);
 }
 
-/// Measures how long callers wait for it.
+/// Measures how long the scan blocks client requests.
 #[test]
 #[ignore = "a measurement: cargo test --release -p leasehold-state-machine million_leases -- --ignored --nocapture"]
 #[expect(clippy::disallowed_methods, reason = "real time is what it measures")]

@@ -1,4 +1,4 @@
-//! The tables, entry by entry.
+//! Tests of the state machine that apply hand-written log entries.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod access;

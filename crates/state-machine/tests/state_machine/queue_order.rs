@@ -1,11 +1,11 @@
-//! Waiters are blocked only by those ahead of them. So requests for several locks cannot deadlock each other.
+//! Tests that waiters are blocked only by those ahead of them, so multi-lock requests cannot deadlock each other.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// As in kazoo #649, where readers and writers also looked at those behind them. Neighbouring readers are granted
-/// together, and no writer is overtaken.
+/// See kazoo #649, where readers and writers also waited for those behind them. Adjacent readers are granted together,
+/// and no writer is overtaken.
 #[test]
 fn readers_and_writers_are_granted_in_queue_order() {
     let mut log = TestLog::bootstrapped();
@@ -28,7 +28,7 @@ fn readers_and_writers_are_granted_in_queue_order() {
     }
 }
 
-/// The requests name several locks in opposite orders, and all get their turn.
+/// The requests list the locks in different orders, and all are eventually granted.
 #[test]
 fn multi_lock_requests_in_different_orders_do_not_deadlock() {
     let mut log = TestLog::bootstrapped();
@@ -55,8 +55,8 @@ fn multi_lock_requests_in_different_orders_do_not_deadlock() {
     assert_eq!(granted, 29);
 }
 
-/// One request reads two locks, one writes both in the other order, and one reads one of them. The last one must not be
-/// blocked by a writer that comes later.
+/// One request reads two locks, one writes both in the opposite order, and one reads just one of them. No reader may be
+/// blocked by a later writer.
 #[test]
 fn multi_lock_requests_in_mixed_modes_do_not_deadlock() {
     let mut log = TestLog::bootstrapped();

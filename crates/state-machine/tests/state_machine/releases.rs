@@ -1,4 +1,4 @@
-//! A release, a close or a forced release ends what it names, and nothing that came later.
+//! Tests that a release, close or force-release ends only the grant or lease that it specifies, never a later one.
 
 use crate::log::*;
 use crate::session_helpers::*;
@@ -70,7 +70,7 @@ fn closing_lease_releases_its_locks_to_waiters() {
     assert_eq!(log.renew(3, granted.lease, None), RenewOutcome::Gone { reason: Some(LossReason::LeaseClosed) });
 }
 
-/// A release can be delayed while the client takes the lock again.
+/// A release can be delayed until after the client has reacquired the lock.
 #[test]
 fn delayed_release_keeps_newer_grant_of_same_client() {
     let mut log = TestLog::bootstrapped();
@@ -81,7 +81,7 @@ fn delayed_release_keeps_newer_grant_of_same_client() {
     assert_eq!(log.holder_token("a"), Some(second.grants[0].token));
 }
 
-/// The same under a session, and for a forced release, which names its token for this reason.
+/// A force-release specifies a token so that a delayed one cannot end a newer grant.
 #[test]
 fn delayed_release_or_force_release_keeps_newer_grant_in_session() {
     let mut log = TestLog::bootstrapped();
@@ -93,13 +93,12 @@ fn delayed_release_or_force_release_keeps_newer_grant_in_session() {
     assert_eq!(log.release(3, "a", first_token(&first)), not_released_outcome(was_released));
     let forced = log.apply(4, force_release("a", first_token(&first)));
     assert_eq!(forced, Outcome::ForceReleased(not_released_outcome(was_released)));
-    // A convert makes a newer token as well.
+    // A conversion also issues a new token.
     let downgraded = log.expect_granted(5, convert(id(1, 3), "a", first_token(&second), SHARED, Wait::Try));
     assert!(!log.release(6, "a", first_token(&second)).released);
     assert_eq!(log.holder_token("a"), Some(first_token(&downgraded)));
 }
 
-/// A late or repeated release must not harm the next holder.
 #[test]
 fn repeated_release_does_not_affect_next_holder() {
     let mut log = TestLog::bootstrapped();
@@ -114,7 +113,7 @@ fn repeated_release_does_not_affect_next_holder() {
     assert_eq!(log.holder_token("a"), holder);
 }
 
-/// Each release names its own token, also among holders that share.
+/// A release identifies its grant by token, even among shared holders.
 #[test]
 fn repeated_release_does_not_affect_other_shared_holders() {
     let mut log = TestLog::bootstrapped();
@@ -127,7 +126,7 @@ fn repeated_release_does_not_affect_other_shared_holders() {
         assert!(!log.release(at, "a", first_token(&one)).released);
     }
     assert_eq!(log.holder_tokens("a"), [first_token(&two), first_token(&again)]);
-    // The same for permits. Their sum is what the others hold.
+    // A duplicate release must not free permits that others hold.
     let permits = |n| Mode::Permits { permits: n, limit: 3 };
     let first = log.expect_granted(6, try_lock_in_session(1, 3, "s", permits(2)));
     log.release(6, "s", first_token(&first));
@@ -136,7 +135,7 @@ fn repeated_release_does_not_affect_other_shared_holders() {
     assert!(matches!(log.apply(7, try_lock_in_session(1, 4, "s", permits(2))), Outcome::Held(_)));
 }
 
-/// A renewal can race the release of its lock.
+/// A renewal can race with the release of its lock.
 #[test]
 fn renewal_after_release_returns_gone() {
     let mut log = TestLog::bootstrapped();
@@ -146,7 +145,6 @@ fn renewal_after_release_returns_gone() {
     assert_eq!(log.holder_token("a"), None);
 }
 
-/// The same when the session is closed.
 #[test]
 fn closed_session_cannot_be_renewed_or_reopened() {
     let mut log = TestLog::bootstrapped();
@@ -162,8 +160,8 @@ fn closed_session_cannot_be_renewed_or_reopened() {
     assert_eq!(log.holder_token("a"), None);
 }
 
-/// As in etcd #12528, where the revocation of a deposed leader was carried out later. It names the session that it
-/// closes. The client has opened another one since, and keeps it.
+/// See etcd #12528, where a deposed leader's revocation was applied late. The revocation specifies a session, so the
+/// client keeps the one that it has opened since.
 #[test]
 fn late_close_of_old_session_does_not_affect_new_session() {
     let mut log = TestLog::bootstrapped();
@@ -178,7 +176,7 @@ fn late_close_of_old_session_does_not_affect_new_session() {
     assert_eq!(log.holder_token("a"), Some(first_token(&again)));
 }
 
-/// The answer to a release was lost. Until its client sends it again, others have held the lock.
+/// The response to a release is lost, and others hold the lock before the client retries.
 #[test]
 fn repeated_release_reports_released_after_many_later_holders() {
     let mut log = TestLog::bootstrapped();
@@ -204,7 +202,7 @@ fn repeated_release_reports_released_after_many_later_holders() {
     );
 }
 
-/// All that a million releases leave behind goes as fast as it came.
+/// Release records must be pruned as fast as they are created.
 #[test]
 fn released_token_rows_are_compact_and_pruned() {
     let mut log = TestLog::bootstrapped();
@@ -219,7 +217,7 @@ fn released_token_rows_are_compact_and_pruned() {
     }
 }
 
-/// Nodes of an older build do not remember releases. Their tables must be the same.
+/// Older builds do not record releases, and all nodes must have the same state.
 #[test]
 fn released_tokens_are_not_recorded_below_required_format_level() {
     let mut log = TestLog::bootstrapped_at_level(LEVEL_RELEASED_TOKENS - 1);

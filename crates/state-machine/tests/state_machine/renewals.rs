@@ -1,10 +1,10 @@
-//! What a renewal changes, and what it tells the holder.
+//! Tests for the effects and outcomes of renewals.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// Renewals can arrive in another order than they were sent.
+/// Renewals can arrive out of order.
 #[test]
 fn renewal_never_shortens_lease() {
     let mut log = TestLog::bootstrapped();
@@ -13,7 +13,7 @@ fn renewal_never_shortens_lease() {
     assert_eq!(log.renew(9_800, granted.lease, None), alive_outcome(500));
 }
 
-/// The same for a session, whatever ttl they name. Only an exact renewal can shorten it.
+/// Only an exact renewal can shorten a session, whatever TTL a keep-alive specifies.
 #[test]
 fn only_exact_renewal_shortens_session() {
     let mut log = TestLog::bootstrapped();
@@ -21,7 +21,7 @@ fn only_exact_renewal_shortens_session() {
     let held = log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
     assert_eq!(log.renew(100, session_id(1), Some(10_000)), alive_outcome(10_000));
     assert_eq!(log.renew(200, session_id(1), Some(1_000)), alive_outcome(9_900));
-    // The last ttl stays, and so does the deadline.
+    // The most recent TTL is kept, and the deadline is unchanged.
     assert_eq!(log.renew(300, session_id(1), None), alive_outcome(9_800));
     let exact = RenewLease { lease: session_id(1), ttl_ms: Some(500), exact: Some(first_token(&held)) };
     let exact = Renew { leases: vec![exact], all_or_nothing: false };
@@ -32,7 +32,7 @@ fn only_exact_renewal_shortens_session() {
     assert_eq!(log.apply(902, Operation::Renew(exact)), Outcome::Renewed(vec![gone]));
 }
 
-/// As in etcd #9911 and #11886, where many keep-alives overloaded the service.
+/// See etcd #9911 and #11886, where many keep-alives overloaded the service.
 #[test]
 fn batch_renewal_returns_outcome_per_lease() {
     let mut log = TestLog::bootstrapped();
@@ -52,8 +52,8 @@ fn batch_renewal_returns_outcome_per_lease() {
     );
 }
 
-/// The event of the loss can be lost with its stream. A client that only hears that its session is alive would count on
-/// the lost grant for longer than its lock-delay.
+/// The loss event can be missed if its stream breaks. If renewals reported only that the session is alive, the client
+/// could keep using the lost grant beyond its lock delay.
 #[test]
 fn renewal_reports_force_release_count() {
     let mut log = TestLog::bootstrapped();
@@ -66,15 +66,15 @@ fn renewal_reports_force_release_count() {
     assert_eq!(log.renew(500, session_id(1), None), RenewOutcome::Alive { left_ms: 1_000, forced: 1 });
     let view = log.machine.session(session_id(1)).unwrap();
     assert_eq!((view.forced, view.grants.len()), (1, 1));
-    // A release does not count, and neither does a forced release of a grant that had ended.
+    // Force-releasing a grant that has already ended does not increase the count.
     log.apply(600, force_release("a", first_token(&held)));
     assert_eq!(log.renew(700, session_id(1), None), RenewOutcome::Alive { left_ms: 1_000, forced: 1 });
     log.restore_from_rows(Bounds::default());
     assert_eq!(log.renew(800, session_id(1), None), RenewOutcome::Alive { left_ms: 1_000, forced: 1 });
 }
 
-/// The answer to an acquire can arrive after that renewal. Its count is lower than the one that the client knows by
-/// then.
+/// The response to an acquire can arrive after a later renewal's. The client can detect this because its force-release
+/// count is lower.
 #[test]
 fn grant_reports_count_of_earlier_force_releases() {
     let mut log = TestLog::bootstrapped();
@@ -88,7 +88,7 @@ fn grant_reports_count_of_earlier_force_releases() {
     assert_eq!(outcome, Outcome::Ended(EndedOutcome { reason: LossReason::Forced, token: Some(first_token(&late)) }));
 }
 
-/// The answer to a wait can arrive late. So its holder may count on no time before it has renewed the lease.
+/// The response to a wait can arrive late, so the holder must renew the lease before relying on it.
 #[test]
 fn grant_after_wait_must_be_confirmed_by_renewal() {
     let mut log = TestLog::bootstrapped();
@@ -105,7 +105,7 @@ fn grant_after_wait_must_be_confirmed_by_renewal() {
     assert_eq!(confirmed, GrantOutcome { confirm: false, left_ms: 4_000, ..granted });
 }
 
-/// Under a session no confirmation is needed, because the time of the session counts.
+/// No confirmation is needed in a session, because the session's deadline applies.
 #[test]
 fn session_grant_after_wait_reports_remaining_session_ttl() {
     let mut log = TestLog::bootstrapped();
@@ -125,7 +125,7 @@ fn conditional_renew(leases: Vec<RenewLease>, renewal_count: Vec<u32>, all_or_no
     Operation::RenewSeen(ConditionalRenew { renew: Renew { leases, all_or_nothing }, seen: renewal_count })
 }
 
-/// An exact renewal was sent twice, because a leader went away. A longer one has been answered since.
+/// An exact renewal is duplicated by a leader failure, and another renewal completes before the duplicate is applied.
 #[test]
 fn delayed_duplicate_of_exact_renewal_has_no_effect() {
     for later in [None, Some(60_000), Some(100)] {
@@ -139,7 +139,7 @@ fn delayed_duplicate_of_exact_renewal_has_no_effect() {
         log.restore_from_rows(Bounds::default());
         assert_eq!(log.apply(200, copy), Outcome::Renewed(vec![RenewOutcome::Untouched]));
         assert_eq!(alive_outcome(log.machine.lease_left_ms(held.lease).unwrap()), left);
-        // Who looks again can do it.
+        // The renewal succeeds with an up-to-date renewal count.
         let renewal_count = log.machine.renewal_count(held.lease);
         let again =
             conditional_renew(vec![exact_renewal(held.lease, first_token(&held), 500)], vec![renewal_count], false);
@@ -163,7 +163,7 @@ fn exact_renewal_applies_to_all_locks_sharing_lease() {
     assert!(matches!(log.expect_rejected(0, short), Rejection::Invalid { field, .. } if field == "seen"));
 }
 
-/// Nodes of an older build note only whether a lease was renewed.
+/// Older builds record only whether a lease was renewed.
 #[test]
 fn renewals_are_not_counted_below_required_format_level() {
     let mut log = TestLog::bootstrapped_at_level(LEVEL_RENEWAL_COUNTS - 1);

@@ -1,5 +1,5 @@
-//! A client may send one request through several nodes, take the first answer and drop the other calls. What it was
-//! told must stay true.
+//! A client may send one request through several nodes, use the first response, and abort the other calls. Aborting
+//! them must not invalidate that response.
 
 use leasehold_state_machine::{
     AbandonAcquire, Bounds, CancelOutcome, EndedOutcome, LEVEL_RESEND_TRACKING, LossReason, Operation, Outcome,
@@ -19,7 +19,7 @@ fn apply_abandon(log: &mut TestLog, at: u64, request: RequestId, attempt: u32) -
     }
 }
 
-/// The client has its answer from the first call, and drops the second one.
+/// The client gets its response from the first call and aborts the second.
 #[test]
 fn abandon_keeps_grant_of_resent_request() {
     for second in [1, 2] {
@@ -44,7 +44,7 @@ fn abandoning_only_send_ends_grant_or_wait() {
     assert_eq!(apply_abandon(&mut log, 2, id(2, 1), 1), CancelOutcome::LeftQueue);
     assert_eq!(apply_abandon(&mut log, 3, id(1, 1), 1), CancelOutcome::UndidGrant);
     assert_eq!(log.last_grants()[0].0, id(3, 1), "and the next one has it");
-    // What is still on its way takes nothing. The next attempt is tried anew.
+    // Duplicates still in flight acquire nothing. The next attempt is treated as a new request.
     let late = log.apply(4, try_lock(id(1, 1), "b", 10_000));
     assert_eq!(late, Outcome::Refused(Rejection::BodyMismatch));
     let late = log.apply(4, try_lock(id(1, 1), "a", 10_000));
@@ -52,7 +52,7 @@ fn abandoning_only_send_ends_grant_or_wait() {
     assert!(matches!(log.apply(5, with_attempt(try_lock(id(1, 1), "a", 10_000), 2)), Outcome::Held(_)));
 }
 
-/// Two calls of one attempt wait through two nodes, and both will tell of the grant.
+/// Two calls with the same attempt wait on different nodes, and both will report the grant.
 #[test]
 fn abandon_keeps_wait_shared_by_two_calls() {
     let mut log = TestLog::bootstrapped();
@@ -68,7 +68,7 @@ fn abandon_keeps_wait_shared_by_two_calls() {
     log.restore_from_rows(Bounds::default());
     assert!(log.holder_token("a").is_some());
 
-    // A later attempt takes the wait over. The earlier calls end, so it is the only one again.
+    // A later attempt takes over the wait. The earlier calls end, so it is the only call again.
     let mut log = TestLog::bootstrapped();
     log.expect_granted(0, try_lock(id(9, 1), "a", 10_000));
     log.expect_queued(1, wait_request.clone());
@@ -88,7 +88,7 @@ fn abandon_keeps_renewed_grant_and_ignores_unknown_request() {
     log.expect_granted(3, try_lock(id(1, 2), "b", 10_000));
 }
 
-/// Nodes of an older build do not know this command and do not note repeated sends. Their tables must be the same.
+/// Older builds neither support this command nor record resends, and all nodes must have the same state.
 #[test]
 fn resends_are_not_tracked_below_required_format_level() {
     let hash = |level: u32, sends: usize| {

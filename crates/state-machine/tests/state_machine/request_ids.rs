@@ -1,10 +1,10 @@
-//! A request id has one effect. A repeated send is told what that is now.
+//! Tests that a request ID takes effect only once, and that a duplicate reports the request's current state.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// A repeated send is told the time that is left now, not the time at the grant.
+/// A duplicate reports the remaining TTL, not the TTL at the time of the grant.
 #[test]
 fn duplicate_acquire_returns_remaining_ttl() {
     let mut log = TestLog::bootstrapped();
@@ -17,7 +17,7 @@ fn duplicate_acquire_returns_remaining_ttl() {
     assert_eq!(gone, Outcome::Ended(EndedOutcome { reason: LossReason::Expired, token: Some(first.grants[0].token) }));
 }
 
-/// Under a session this is the time of the session. To ask renews nothing.
+/// A duplicate reports the session's remaining TTL and does not renew it.
 #[test]
 fn duplicate_session_request_returns_remaining_session_ttl() {
     let mut log = TestLog::bootstrapped();
@@ -34,7 +34,7 @@ fn duplicate_session_request_returns_remaining_session_ttl() {
     assert_eq!(gone, Outcome::Ended(EndedOutcome { reason: LossReason::Expired, token: Some(first_token(&first)) }));
 }
 
-/// Two client instances may use one request id by mistake.
+/// Two client instances may accidentally use the same request ID.
 #[test]
 fn request_id_reused_with_different_body_is_rejected() {
     let mut log = TestLog::bootstrapped();
@@ -47,7 +47,7 @@ fn request_id_reused_with_different_body_is_rejected() {
     assert_eq!(log.expect_rejected(1, other), Rejection::BodyMismatch);
     let other = modify_acquire(try_lock(id(1, 1), "a", 60_000), |a| a.namespace.push('x'));
     assert_eq!(log.expect_rejected(1, other), Rejection::BodyMismatch);
-    // The way of waiting, the attempt and the mark are not part of the body.
+    // The wait, the attempt and the low-water mark are not part of the body.
     let same = modify_acquire(try_lock(id(1, 1), "a", 60_000), |a| {
         a.wait = WAIT;
         a.attempt = 2;
@@ -57,7 +57,6 @@ fn request_id_reused_with_different_body_is_rejected() {
     assert!(matches!(outcome[0], Outcome::Granted(_)));
 }
 
-/// The same for modes, sessions, actors and values.
 #[test]
 fn request_id_reused_with_other_mode_session_or_actor_is_rejected() {
     let mut log = TestLog::bootstrapped();
@@ -87,8 +86,8 @@ fn request_id_reused_with_other_mode_session_or_actor_is_rejected() {
     assert_eq!(log.expect_rejected(3, Operation::OpenSession(other)), Rejection::BodyMismatch);
 }
 
-/// A node that installs a snapshot skips entries. A call on it may wait for a grant in one of them, so it looks its
-/// request up.
+/// A node that installs a snapshot skips entries. One of them may contain the grant that a call is waiting for, so the
+/// node has to look up the request.
 #[test]
 fn request_status_is_available_after_snapshot_install() {
     let mut log = TestLog::bootstrapped();
@@ -107,7 +106,6 @@ fn request_status_is_available_after_snapshot_install() {
     assert_eq!(log.machine.request(id(5, 1)), RequestView::Unknown);
 }
 
-/// The same for requests of sessions.
 #[test]
 fn session_request_status_is_available_after_snapshot_install() {
     let mut log = TestLog::bootstrapped();
@@ -129,11 +127,12 @@ fn session_request_status_is_available_after_snapshot_install() {
     assert_eq!(look_up(id(4, 1)), ended(LossReason::Expired, None));
 }
 
-/// A copy that arrives after its mark is forgotten is refused as too late, to the millisecond.
+/// A duplicate is rejected by the low-water mark until the mark expires, and as too late from then on, with no gap in
+/// between.
 #[test]
 fn low_water_mark_is_retained_while_duplicate_can_apply() {
     let mut log = TestLog::bootstrapped();
-    // A node took it when log time was 0, which is also the last use of the mark.
+    // A node accepted the call at log time 0, which is also when the low-water mark was last updated.
     let duplicate = command(try_lock(id(1, 1), "a", 1_000), Some(REQUEST_RETENTION_MS));
     let granted = log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
     log.release(0, "a", granted.grants[0].token);
@@ -147,7 +146,7 @@ fn low_water_mark_is_retained_while_duplicate_can_apply() {
     assert!(matches!(outcome, Outcome::Refused(Rejection::TooLate { .. })));
 }
 
-/// Below the mark, grants and waits go on. Only repeated sends are refused.
+/// Grants and waits below the low-water mark are unaffected. Only duplicates are rejected.
 #[test]
 fn low_water_mark_does_not_end_grants_or_waits() {
     let mut log = TestLog::bootstrapped();

@@ -1,10 +1,10 @@
-//! A node that restarts from its rows goes on like the others.
+//! Tests that a node restored from its rows behaves like one that never restarted.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// As in databend #18318, where a restarted node diverged from the others.
+/// See databend #18318, where a restarted node diverged from the others.
 #[test]
 fn restarted_node_does_not_diverge() {
     let mut logs = [TestLog::bootstrapped(), TestLog::bootstrapped()];
@@ -21,7 +21,7 @@ fn restarted_node_does_not_diverge() {
     }
 }
 
-/// As in r-nacos #244, where snapshots lacked the lock table.
+/// See r-nacos #244, where snapshots omitted the lock table.
 #[test]
 fn snapshot_preserves_grants_waiters_and_requests() {
     let mut log = TestLog::bootstrapped();
@@ -35,7 +35,7 @@ fn snapshot_preserves_grants_waiters_and_requests() {
     assert_eq!(log.last_grants()[0].0, id(2, 1));
 }
 
-/// The same for all that hangs on sessions and modes. One of two machines is written and read back before every entry.
+/// One of the two state machines is rebuilt from its rows before every entry.
 #[test]
 fn snapshot_preserves_sessions_modes_conversions_and_lock_delays() {
     let mut logs = [TestLog::bootstrapped(), TestLog::bootstrapped()];
@@ -55,7 +55,7 @@ fn snapshot_preserves_sessions_modes_conversions_and_lock_delays() {
         (4, wait_in_session(2, 3, "s", permits(2), 20_000)),
         (5, delayed(try_lock_in_session(1, 3, "d", EXCLUSIVE))),
         (7, force_release("s", FencingToken(COUNTER_START + 2))),
-        // Session 1 ends. Its reader goes, the upgrade is granted, and a lock-delay begins.
+        // Session 1 expires: its shared grant ends, the upgrade is granted, and a lock delay starts.
         (3_001, Operation::Tick),
         (3_002, try_lock_in_session(2, 4, "d", EXCLUSIVE)),
         (3_003, wait_in_session(3, 3, "d", EXCLUSIVE, 20_000)),

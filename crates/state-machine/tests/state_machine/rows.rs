@@ -1,4 +1,4 @@
-//! Rows, their hash, and what is refused when a state machine is built from them.
+//! Tests for row encoding, the state hash, and validation on restore.
 
 use crate::log::*;
 use bytes::Bytes;
@@ -89,14 +89,14 @@ fn header_can_be_decoded_without_other_rows() {
     assert_eq!(header.state_hash, log.machine.state_hash());
 }
 
-/// Numbers have longer encodings than the one that is written. If such a row were accepted, its hash would stay in the
-/// sum when the row changes, and the node would differ from all others.
+/// Integers can be encoded with more bytes than necessary. If such a row were accepted, its hash would stay in the sum
+/// after the row changed, and the node would diverge.
 #[test]
 fn non_canonical_row_is_rejected() {
     let mut log = sample_log();
     let mut rows = log.machine.rows();
     let (key, value) = rows.iter_mut().find(|(key, _)| key[0] == 6).unwrap();
-    // The mark of a client instance: version, mark, until. The mark is below 251, so it takes one byte.
+    // A client instance row is: version, low-water mark, deadline. The mark is below 251, so it is one byte.
     assert!(value[1] < 251);
     let mark = u16::from(value[1]).to_le_bytes();
     value.splice(1..2, [251, mark[0], mark[1]]);
@@ -105,7 +105,7 @@ fn non_canonical_row_is_rejected() {
     assert!(error.contains(&format!("row {key:02x?} is not canonically encoded")), "{error}");
 }
 
-/// Nodes compare the hash, and it lies on disk. So it must not change with a build or a platform.
+/// The hash is stored on disk and compared between nodes, so it must be stable across builds and platforms.
 #[test]
 fn state_hash_matches_golden_values() {
     assert_eq!(format!("{:032x}", StateMachine::new().state_hash()), EMPTY_STATE_HASH);
@@ -167,7 +167,7 @@ fn rows_created_and_deleted_between_checkpoints_are_not_written() {
     assert_eq!(log.machine.state_hash(), hash);
 }
 
-/// Otherwise every lease would cost one row to write and one to remove.
+/// Otherwise every lease would cost one row write and one row removal.
 #[test]
 fn lease_end_records_are_packed_into_shared_rows() {
     for (reason, tag, ends_per_row) in [(LossReason::Released, 10, 1_024), (LossReason::LeaseClosed, 8, 64)] {
@@ -186,7 +186,7 @@ fn lease_end_records_are_packed_into_shared_rows() {
             }
         }
         let rows = log.machine.rows();
-        // If each end had a row, a lost lock would take one age and its lease another one. 128 ages share a row.
+        // A row covers 128 sequence numbers, and each end uses two: one for the lock and one for the lease.
         let written = rows.iter().filter(|(key, _)| key[0] == tag).count();
         assert!((1..=300 / ends_per_row + 2).contains(&written), "{written} rows of 300 ends: {reason:?}");
         let changes = log.machine.take_changes().rows;
@@ -197,14 +197,14 @@ fn lease_end_records_are_packed_into_shared_rows() {
         for (at, lease) in leases.into_iter().enumerate() {
             let end = log.machine.lease_end_reason(lease);
             assert_eq!(copy.lease_end_reason(lease), end, "lease {at}: {reason:?}");
-            // At least the youngest 300, and the ends that share a row with them.
+            // At least the newest 300 records are retained, plus those that share a row with them.
             assert!(end == Some(reason) || (end.is_none() && at < 2_700), "lease {at}: {end:?}, not {reason:?}");
             assert!(end.is_none() || at + 300 + 1_024 >= 3_000, "lease {at} is remembered for ever: {reason:?}");
         }
     }
 }
 
-/// The applier slows down by this number while a snapshot holds the checkpoint.
+/// The applier uses this count for throttling while a snapshot has the checkpoint pinned.
 #[test]
 fn changed_row_count_accumulates_until_take_changes() {
     let mut log = sample_log();
@@ -229,14 +229,14 @@ fn changed_row_count_accumulates_until_take_changes() {
     assert_eq!(log.machine.take_changes().rows.len(), 1 + changed, "what came and went since is not counted");
 }
 
-/// Looking at the hash changes nothing, and gives the hash of the present rows.
+/// Peeking has no side effects and returns the hash of the current rows.
 #[test]
 fn peek_state_hash_reflects_current_state() {
     let mut log = sample_log();
     for at in 10..30 {
         let peeked = log.machine.peek_state_hash();
         assert_eq!(peeked, log.machine.peek_state_hash());
-        // Every other time, some rows still have to be counted.
+        // On every other iteration, leave some rows dirty.
         assert!(at % 2 == 0 || peeked == log.machine.state_hash());
         log.expect_granted(at, try_lock(id(5, at), &format!("lock-{at}"), 60_000));
         assert_ne!(peeked, log.machine.peek_state_hash());
@@ -260,7 +260,7 @@ fn reapplying_entry_panics() {
     log.tick(0);
 }
 
-/// A panic leaves half an entry. It must not get into the checkpoint.
+/// A panic leaves an entry partially applied, and that state must not reach the checkpoint.
 #[test]
 fn state_is_marked_inconsistent_after_apply_panics() {
     let mut log = TestLog::bootstrapped();

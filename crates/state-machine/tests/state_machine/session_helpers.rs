@@ -1,4 +1,4 @@
-//! Shorthands for commands with sessions and modes, on top of [`crate::log`].
+//! Helpers for commands with sessions and modes, built on [`crate::log`].
 #![allow(unreachable_pub, dead_code)]
 
 use crate::log::*;
@@ -8,12 +8,12 @@ pub const SHARED: Mode = Mode::Shared;
 pub const EXCLUSIVE: Mode = Mode::Exclusive;
 pub const WAIT: Wait = Wait::For { wait_ms: 20_000 };
 
-/// The id of the `n`th session of a test.
+/// Returns the ID of a test's `n`th session.
 pub fn session_id(n: u64) -> LeaseId {
     LeaseId(u128::from(n) << 64)
 }
 
-/// Opens the sessions 1 to `count` at log time 0.
+/// Opens sessions 1 to `count` at log time 0.
 pub fn open_sessions(log: &mut TestLog, count: u64, ttl_ms: u64) {
     for n in 1..=count {
         assert_eq!(
@@ -23,32 +23,31 @@ pub fn open_sessions(log: &mut TestLog, count: u64, ttl_ms: u64) {
     }
 }
 
-/// The same acquire in this mode.
+/// Sets the mode of all locks in an acquire.
 pub fn with_mode(operation: Operation, mode: Mode) -> Operation {
     modify_acquire(operation, |acquire| acquire.locks.iter_mut().for_each(|lock| lock.mode = mode))
 }
 
-/// The same acquire under the `n`th session.
+/// Attaches an acquire to the `n`th session.
 pub fn in_session(operation: Operation, n: u64) -> Operation {
     modify_acquire(operation, |acquire| acquire.lease = LeaseRequest::Session { session: session_id(n) })
 }
 
-/// The same acquire by a task of its session.
 pub fn with_actor(operation: Operation, actor: &str) -> Operation {
     modify_acquire(operation, |acquire| acquire.actor = Some(actor.into()))
 }
 
-/// An acquire under the `client`th session, in this mode.
+/// Builds a waiting acquire in the `client`th session.
 pub fn wait_in_session(client: u64, counter: u64, name: &str, lock_mode: Mode, wait_ms: u64) -> Operation {
     in_session(with_mode(lock_with_wait(id(client, counter), name, 1, wait_ms), lock_mode), client)
 }
 
-/// See [`wait_in_session`].
+/// Like [`wait_in_session`], but does not wait.
 pub fn try_lock_in_session(client: u64, counter: u64, name: &str, lock_mode: Mode) -> Operation {
     in_session(with_mode(try_lock(id(client, counter), name, 1), lock_mode), client)
 }
 
-/// Converts the grant with this token.
+/// Builds a request to convert the grant with this token.
 pub fn convert(request: RequestId, name: &str, token: FencingToken, lock_mode: Mode, wait: Wait) -> Operation {
     let acquire = new_acquire(request, &[name], 1, wait);
     let plain = Acquire { owner: String::new(), lease: LeaseRequest::Convert { token }, ..acquire };
@@ -59,25 +58,23 @@ pub fn close_lease(lease: LeaseId) -> Operation {
     Operation::CloseLease(CloseLease { lease })
 }
 
-/// The (first) token of a grant.
 pub fn first_token(granted: &GrantOutcome) -> FencingToken {
     granted.grants[0].token
 }
 
 impl TestLog {
-    /// Requests that the last entry granted, in order.
+    /// Returns the requests that the last entry granted, in order.
     pub fn granted_requests(&self) -> Vec<RequestId> {
         self.last_grants().into_iter().map(|(request, _)| request).collect()
     }
 
-    /// The tokens of all holders.
     pub fn holder_tokens(&self, name: &str) -> Vec<FencingToken> {
         self.machine
             .lock(NAMESPACE, name)
             .map_or_else(Vec::new, |l| l.holders.iter().map(|holder| holder.token).collect())
     }
 
-    /// The waits that the last entry ended: which, why, and whether their own deadline ended them.
+    /// Returns the waits that the last entry ended, as `(request, reason, timed_out)`.
     pub fn ended_waits(&self) -> Vec<(RequestId, LossReason, bool)> {
         let ended = |event: &Event| match event.kind {
             EventKind::WaitEnded { request, reason, timed_out, .. } => Some((request, reason, timed_out)),

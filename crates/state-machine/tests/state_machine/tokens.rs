@@ -1,10 +1,10 @@
-//! Tokens rise, and tell an earlier holder from the present one.
+//! Tests that fencing tokens increase and distinguish a previous holder from the current one.
 
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
-/// As in etcd #10811, where a paused holder woke up and wrote. Only its token tells it from the next holder.
+/// See etcd #10811, where a paused holder resumed and wrote. Only the token distinguishes it from the next holder.
 #[test]
 fn paused_holder_has_lower_token_than_next_holder() {
     let mut log = TestLog::bootstrapped();
@@ -18,7 +18,7 @@ fn paused_holder_has_lower_token_than_next_holder() {
     assert_eq!(log.holder_token("a"), Some(next.grants[0].token));
 }
 
-/// The same for a session. To check the token tells that it is past, and why.
+/// Checking an expired session's token reports that it is no longer current, and why.
 #[test]
 fn token_of_paused_session_is_reported_as_expired() {
     let mut log = TestLog::bootstrapped();
@@ -39,7 +39,7 @@ fn token_of_paused_session_is_reported_as_expired() {
     assert_eq!(log.renew(1_002, session_id(1), None), gone);
 }
 
-/// Neither a restart nor a lock that is forgotten may reset the counter.
+/// Neither a restart nor the removal of a lock's state may reset the counter.
 #[test]
 fn tokens_increase_across_restarts_and_lock_recreation() {
     let mut log = TestLog::bootstrapped();
@@ -51,13 +51,12 @@ fn tokens_increase_across_restarts_and_lock_recreation() {
         assert!(log.release(round, "a", last).released);
         log.restore_from_rows(Bounds::default());
     }
-    // Nothing is remembered of the lock any more.
+    // Let all records of the lock expire.
     log.tick(10 * REQUEST_RETENTION_MS);
     log.restore_from_rows(Bounds::default());
     assert!(log.expect_granted(10 * REQUEST_RETENTION_MS, try_lock(id(1, 99), "a", 60_000)).grants[0].token > last);
 }
 
-/// A convert makes a token too, and so does a session that is opened again.
 #[test]
 fn tokens_increase_across_conversions_and_sessions() {
     let mut log = TestLog::bootstrapped();
@@ -85,14 +84,14 @@ fn raise_counters(to: u64) -> Operation {
     Operation::RaiseCounters(RaiseCounters { to })
 }
 
-/// The numbers of the next token and the next lease.
+/// Acquires a new lock and returns its token and lease number.
 fn allocate_token_and_lease(log: &mut TestLog, counter: u64) -> (u64, u64) {
     let (at, name) = (log.now(), format!("next-{counter}"));
     let granted = log.expect_granted(at, try_lock(id(9, counter), &name, 60_000));
     (first_token(&granted).0, granted.lease.0 as u64)
 }
 
-/// The entry that raises the counters also ends a lease, and hands the lock to a waiter.
+/// The entry that raises the counters also expires a lease and grants its lock to a waiter.
 #[test]
 fn counters_are_raised_before_grants_in_same_entry() {
     let mut log = TestLog::bootstrapped();
@@ -116,7 +115,7 @@ fn raised_tokens_stay_within_javascript_safe_integers() {
     const { assert!(RAISED_COUNTER_MAX + (1 << 42) < 1 << 53) };
 }
 
-/// Nodes of an older build do not know this command.
+/// Older builds do not support this command.
 #[test]
 fn raise_counters_is_rejected_below_required_format_level() {
     let below = LEVEL_RAISE_COUNTERS - 1;

@@ -1,9 +1,9 @@
-//! What readers are told of locks.
+//! Tests for the read-only views of locks.
 
 use crate::log::*;
 use leasehold_state_machine::*;
 
-/// The doors for Dapr and Redis clients ask this.
+/// The Dapr and Redis APIs use this query.
 #[test]
 fn holder_summary_reflects_lock_state() {
     let mut log = TestLog::bootstrapped();
@@ -28,7 +28,6 @@ fn holder_summary_reflects_lock_state() {
     }
     let truncated = log.machine.lock_truncated(NAMESPACE, "a", 1).unwrap();
     assert_eq!((truncated.holders.len(), truncated.holder_count), (1, 2));
-    // A request waits, too.
     log.expect_queued(5_001, lock_with_wait(id(4, 1), "a", 60_000, 9_000));
     let waiters = log.machine.lock_truncated(NAMESPACE, "a", 1).unwrap().waiters;
     assert_eq!((waiters.len(), waiters[0].request, waiters[0].position), (1, id(4, 1), 1));
@@ -52,7 +51,7 @@ fn lock_listing_filters_by_prefix_and_paginates() {
     assert_eq!(names("nothing", None, 9), [""; 0]);
 }
 
-/// More waiters than one part has.
+/// Uses more waiters than fit in one chunk.
 #[test]
 fn longest_wait_and_contended_locks_are_scanned_in_chunks() {
     const LOCK_COUNT: u64 = 2_000;
@@ -99,7 +98,7 @@ fn lock_listing_resumes_after_cursor_within_prefix() {
     };
     assert_eq!(names("b", None), ["b-1", "b-2"]);
     assert_eq!(names("b", Some("b-1")), ["b-2"]);
-    // `after` lies before all names with the prefix.
+    // `after` sorts before all names with the prefix.
     assert_eq!(names("b", Some("a")), ["b-1", "b-2"]);
 }
 
@@ -142,7 +141,7 @@ fn table_sizes_are_correct_before_and_after_restart() {
     assert_eq!(log.machine.sizes(), sizes);
 }
 
-/// All nodes apply the same entries, and only the leader counts them.
+/// All nodes apply the same entries, but only the leader collects statistics for them.
 #[test]
 fn stats_are_recorded_only_while_enabled() {
     let mut log = TestLog::bootstrapped();

@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 /// Magic, version, length, CRC.
 const RECORD_HEADER_BYTES: usize = 17;
 
-/// A temporary directory for one run, removed on drop. Point `TMPDIR` at a tmpfs to make fsync free.
+/// A temporary directory for one run, removed on drop. Point `TMPDIR` at a tmpfs to avoid the cost of fsync.
 pub struct ScratchDir(pub PathBuf);
 
 impl ScratchDir {

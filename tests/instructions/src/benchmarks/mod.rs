@@ -26,7 +26,7 @@ use std::hint::black_box;
 pub(crate) struct Benchmark {
     /// The name, in the form `group/case`.
     pub(crate) name: &'static str,
-    /// The unit that the count is reported per.
+    /// The unit of work that counts as one operation.
     pub(crate) unit: &'static str,
     /// Runs the benchmark and returns the number of operations performed inside [`counted`].
     pub(crate) run: fn() -> u64,

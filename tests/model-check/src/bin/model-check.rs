@@ -1,8 +1,8 @@
-//! Searches the worlds of the model check to their ends.
+//! Runs the model check's scenarios exhaustively.
 //!
 //! `cargo run --release -p leasehold-model-check --bin model-check [-- [--small] [NAME…]]` prints one line for each
-//! world whose name contains one of these. If a rule is broken or something is not shown, it prints the way there and
-//! exits with 1.
+//! scenario whose name contains a NAME. If an invariant is violated or required coverage is missing, it prints the
+//! details and exits with status 1.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it found")]
 

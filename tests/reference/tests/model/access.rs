@@ -1,4 +1,4 @@
-//! Who sends the commands of a random log, and what it changes about that.
+//! Generates the senders and access changes in random logs.
 
 use leasehold_reference::Model;
 use leasehold_state_machine::{
@@ -12,7 +12,7 @@ use crate::run::{CheckResult, ensure_equal};
 use crate::steps::{NAMESPACES, Sender, Step};
 
 const PRINCIPAL_NAMES: [&str; 4] = ["p", "q", "r", "s"];
-/// How many tokens there are in all.
+/// Number of distinct access tokens.
 const TOKEN_COUNT: u8 = 6;
 const NAMESPACE_PATTERNS: [&[&str]; 7] = [&["*"], &["*"], &["app"], &["a*"], &["other"], &["x", "o*", "app"], &["ap"]];
 const INVALID_PATTERNS: [&[&str]; 4] = [&[], &[""], &["a*b"], &["\n"]];
@@ -21,12 +21,11 @@ fn token_hash(number: u8) -> TokenHash {
     TokenHash::from_token(&[number])
 }
 
-/// A command whose sender does not matter.
 pub fn anonymous_steps(step: impl Strategy<Value = Step>) -> impl Strategy<Value = (Sender, Step)> {
     step.prop_map(|step| (Sender::Anonymous, step))
 }
 
-/// Commands of several callers, and changes of what they may do.
+/// Generates commands from various principals, mixed with access changes.
 pub fn authenticated_steps(step: impl Strategy<Value = Step>) -> impl Strategy<Value = (Sender, Step)> {
     let sender = prop_oneof![
         8 => Just(Sender::ClientPrincipal),
@@ -62,7 +61,7 @@ fn access_change() -> impl Strategy<Value = ChangeAccess> {
     ]
 }
 
-/// What was saved of a lost cluster.
+/// Returns the principals in the backup of a lost cluster.
 pub fn backup_entries() -> Vec<AccessEntry> {
     let entry = |name: &str, tokens: &[u8], configured| AccessEntry {
         name: name.to_owned(),
@@ -72,14 +71,14 @@ pub fn backup_entries() -> Vec<AccessEntry> {
         configured,
         since: LogTime(99),
     };
-    // The last two have a name and a token of others.
+    // The last two reuse the name and a token, respectively, of an earlier entry.
     vec![entry("p", &[0, 1], false), entry("q", &[], true), entry("p", &[2], false), entry("r", &[1], false)]
 }
 
-/// The principal of a command. `client` is that of its request, and mostly calls under one name.
+/// Returns the principal for a command. A given client usually uses the same one.
 pub fn resolve_principal(sender: &Sender, operation: &Operation, model: &Model) -> Option<String> {
     let client = match operation {
-        // Nodes send it on their own.
+        // Nodes send this command without a principal.
         Operation::AbandonAcquire(_) => return None,
         Operation::Acquire(acquire) => acquire.request.client,
         Operation::CancelAcquire(cancel) => cancel.request.client,
@@ -100,7 +99,7 @@ pub fn resolve_principal(sender: &Sender, operation: &Operation, model: &Model) 
     principal.map(|principal| principal.to_text())
 }
 
-/// Whether both say the same of every caller.
+/// Checks that the state machine and the model agree on every principal's access.
 pub fn compare_access(machine: &StateMachine, model: &Model, leases: &[LeaseId]) -> CheckResult {
     ensure_equal("whether tokens are required", &machine.is_token_required(), &model.is_token_required())?;
     ensure_equal("callers", &machine.access_entries().collect::<Vec<_>>(), &model.principals().collect())?;
@@ -134,7 +133,8 @@ pub fn denial_label(denied: &DenialReason) -> String {
     }
 }
 
-/// A wait that ended although nobody gave it up: its caller may not have the lock any more.
+/// Returns whether the command cannot cancel a wait itself. If such a command's entry cancels one, the waiter must have
+/// lost its authorization.
 pub fn cannot_cancel_wait(command: &Command) -> bool {
     match &command.operation {
         Operation::Acquire(acquire) => acquire.attempt == 1,

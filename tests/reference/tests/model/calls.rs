@@ -1,5 +1,5 @@
-//! The calls of clients, each through a node of its own. Several can be under way for one request id. This knows what
-//! each was told, and which ones broke off.
+//! Tracks client calls, each of which goes through a different node. Several can be in flight for one request ID. The
+//! tracker records each call's outcome and whether it was aborted.
 
 use leasehold_state_machine::{
     AbandonAcquire, Acquire, Attempt, Batch, CancelAcquire, CancelOutcome, Effects, EventKind, FencingToken,
@@ -14,36 +14,33 @@ use crate::run::CheckResult;
 pub struct Call {
     request: RequestId,
     pub attempt: Attempt,
-    /// It has a lease of its own. Otherwise what it asked for outlives the call.
+    /// Without a dedicated lease, the wait or grant outlives the call.
     has_dedicated_lease: bool,
-    /// When.
     applied_at: LogTime,
-    /// The format level at that time.
+    /// The format level when the call was applied.
     level: u32,
-    /// It broke off, so its client does not get the answer.
+    /// The client never receives the response to an aborted call.
     is_aborted: bool,
-    /// It was queued.
     pub is_queued: bool,
-    /// The grants that it was told of.
+    /// The tokens reported to this call.
     pub granted_tokens: Vec<FencingToken>,
 }
 
-/// See the top.
 #[derive(Default)]
 pub struct CallTracker {
     calls: Vec<Call>,
-    /// For each command that is applied next: when the call came for which a node sends it on its own.
+    /// One item per command in the next entry. For a cancel sent by a node, the time at which the aborted call was
+    /// applied.
     aborted_call_times: Vec<Option<LogTime>>,
 }
 
 impl CallTracker {
-    /// A client sends a command.
     pub fn record_client_command(&mut self) {
         self.aborted_call_times.push(None);
     }
 
-    /// Breaks a call off. `back` counts back among the calls that got something which their nodes give up then. Returns
-    /// the command of its node.
+    /// Aborts the `nth_last` call whose node would abandon its wait or grant, and returns the command that the node
+    /// sends.
     pub fn abort_call(&mut self, nth_last: usize) -> Option<Operation> {
         let is_candidate = |index: &usize| self.is_abandonable(*index);
         let index = (0..self.calls.len()).rev().filter(is_candidate).nth(nth_last)?;
@@ -64,17 +61,17 @@ impl CallTracker {
         let call = &self.calls[index];
         let has_wait_or_grant =
             call.has_dedicated_lease && !call.is_aborted && (call.is_queued || !call.granted_tokens.is_empty());
-        // Below that level nodes give up only waits, because another call may have told of a grant.
+        // Below this level, nodes abandon only waits, because another call may have reported a grant.
         has_wait_or_grant && (call.level >= LEVEL_RESEND_TRACKING || (call.is_queued && call.granted_tokens.is_empty()))
     }
 
-    /// Calls of a request whose clients are still there.
+    /// Iterates over a request's calls that have not been aborted.
     pub fn live_calls(&self, request: RequestId) -> impl Iterator<Item = &Call> {
         self.calls.iter().filter(move |call| call.request == request && !call.is_aborted)
     }
 
-    /// Tells the calls their answers after an entry was applied. `seen` gets the results of the cancels that nodes
-    /// sent.
+    /// Records the outcomes and grants of an applied entry. `record_coverage` receives the outcomes of cancels sent by
+    /// nodes.
     pub fn record_effects(
         &mut self,
         batch: &Batch,
@@ -84,7 +81,7 @@ impl CallTracker {
         mut record_coverage: impl FnMut(String),
     ) -> CheckResult {
         let aborted_call_times = std::mem::take(&mut self.aborted_call_times);
-        // Calls have ended by the time at which their ids may be forgotten, and used anew.
+        // A call always ends before its request ID can expire and be reused.
         let is_retained = |applied_at: LogTime| now <= applied_at.plus_ms(REQUEST_RETENTION_MS);
         self.calls.retain(|call| is_retained(call.applied_at));
         for (index, (command, outcome)) in batch.commands.iter().zip(&effects.outcomes).enumerate() {
@@ -95,7 +92,7 @@ impl CallTracker {
                     record_coverage(format!("broken call {}", cancelled_label(cancelled)));
                     invariants::check_abandon_spares_other_calls(self, operation, cancelled, effects)?;
                 }
-                // Its client knows that it holds nothing any more.
+                // The client canceled the grant itself, so it no longer relies on it.
                 (Operation::CancelAcquire(cancel), Outcome::Cancelled(CancelOutcome::UndidGrant)) => {
                     let request_calls = self.calls.iter_mut().filter(|call| call.request == cancel.request);
                     request_calls.for_each(|call| call.granted_tokens.clear());

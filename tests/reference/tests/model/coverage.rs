@@ -1,4 +1,4 @@
-//! How often each answer and each event came: a comparison proves little about what never happened.
+//! Counts outcomes and events, because the comparison proves nothing about cases that never occur.
 
 use std::collections::BTreeMap;
 
@@ -149,8 +149,8 @@ fn event_label(kind: &EventKind) -> String {
     }
 }
 
-/// What a run of the usual length must have met: all outcomes, refusals and events, and the reasons that make a
-/// difference. Each comes at least sixty times in a million commands.
+/// The labels that a default-length run must produce: all outcomes, rejections and events, with their significant
+/// reasons. Each occurs at least sixty times per million commands.
 pub const EXPECTED_LABELS: &[&str] = &[
     "busy before the entry: a lock-delay",
     "busy before the entry: exclusive",

@@ -1,4 +1,5 @@
-//! Logs written by hand, through both: the rules that people ask about first, and cases that random logs seldom meet.
+//! Hand-written logs that run through both the state machine and the model. They cover the most basic rules, and cases
+//! that random logs rarely reach.
 
 use bytes::Bytes;
 use leasehold_reference::Model;
@@ -15,7 +16,7 @@ const X: Mode = Mode::Exclusive;
 const S: Mode = Mode::Shared;
 const WAIT: Wait = Wait::For { wait_ms: 10_000 };
 
-/// Both, in step.
+/// Applies each entry to both implementations and compares the results.
 struct MachineAndModel {
     machine: StateMachine,
     model: Model,
@@ -60,7 +61,7 @@ impl MachineAndModel {
         assert!(matches!(self.apply(at, Operation::OpenSession(open)), Outcome::Opened(_)));
     }
 
-    /// An acquire of the next request id.
+    /// Builds an acquire with the next request ID.
     fn next_acquire(
         &mut self,
         locks: &[(&str, Mode)],
@@ -130,7 +131,7 @@ fn expect_token(outcome: &Outcome) -> FencingToken {
     grants[0].token
 }
 
-/// Readers hold together, and readers behind a writer do not starve it.
+/// Readers share the lock, and readers queued behind a writer do not starve it.
 #[test]
 fn adjacent_readers_are_granted_together_without_overtaking_writer() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -142,7 +143,7 @@ fn adjacent_readers_are_granted_together_without_overtaking_writer() {
     assert_eq!(pair.granted_counters(), [2, 3], "both readers at the head, and not the one behind the writer");
 }
 
-/// Permits are summed. A request that does not fit waits, and is not overtaken.
+/// A request for more permits than are available waits and is not overtaken.
 #[test]
 fn permits_are_summed_and_granted_in_queue_order() {
     let permits = |permits| Mode::Permits { permits, limit: 3 };
@@ -159,7 +160,8 @@ fn permits_are_summed_and_granted_in_queue_order() {
     assert_eq!(pair.granted_counters(), [2]);
 }
 
-/// An upgrade goes ahead of the queue. A second one is refused at once. A cancel keeps what was converted.
+/// An upgrade goes ahead of the queue, a second upgrade is rejected immediately, and a cancel does not undo a granted
+/// conversion.
 #[test]
 fn upgrade_jumps_queue_and_second_upgrade_returns_deadlock() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -179,7 +181,7 @@ fn upgrade_jumps_queue_and_second_upgrade_returns_deadlock() {
     };
 }
 
-/// A node must not give up a grant that its client was told of by another node.
+/// A node must not abandon a grant that another node has reported to the client.
 #[test]
 fn abandon_takes_effect_only_if_request_was_sent_once() {
     let lease = LeaseRequest::Own { ttl_ms: 60_000 };
@@ -208,7 +210,7 @@ fn abandon_takes_effect_only_if_request_was_sent_once() {
     }
 }
 
-/// The end of a session names its opener, not the owner of a grant.
+/// The session end event reports the session's owner, not the owner of a grant.
 #[test]
 fn session_ended_event_reports_session_owner() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -220,7 +222,7 @@ fn session_ended_event_reports_session_owner() {
     assert_eq!(last, Some(EventKind::SessionEnded { lease, owner: owner.as_str().into(), reason }));
 }
 
-/// A lease of an acquire's own is no session, although its id is visible to others.
+/// Other clients can see the ID of a dedicated lease, but must not be able to acquire locks under it.
 #[test]
 fn dedicated_lease_cannot_be_used_as_session() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -230,7 +232,6 @@ fn dedicated_lease_cannot_be_used_as_session() {
     assert_eq!(rejection, Outcome::Refused(Rejection::NoSession { session: granted.lease, reason: None }));
 }
 
-/// If a lease is named twice, an all-or-nothing renewal must not do half of it.
 #[test]
 fn all_or_nothing_renewal_applies_fully_with_duplicate_lease() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -243,7 +244,6 @@ fn all_or_nothing_renewal_applies_fully_with_duplicate_lease() {
     assert_eq!(pair.apply(0, Operation::Renew(renew)), Outcome::Renewed(vec![alive, alive]));
 }
 
-/// A lock-delay still blocks in its last millisecond.
 #[test]
 fn lock_delay_blocks_through_its_last_millisecond() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -259,7 +259,6 @@ fn lock_delay_blocks_through_its_last_millisecond() {
     expect_token(&pair.acquire_dedicated(511, "a", X, Wait::Try));
 }
 
-/// An upgrade can close a cycle by going ahead of a waiter.
 #[test]
 fn upgrade_that_overtakes_waiter_can_cause_deadlock() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -278,7 +277,7 @@ fn upgrade_that_overtakes_waiter_can_cause_deadlock() {
     assert_eq!(pair.convert(1, first, "a", X, WAIT), Outcome::Deadlock(Deadlock { cycle, more: 0 }));
 }
 
-/// Four actors wait for each other in a circle. Without actors none of them is told.
+/// Four actors wait for each other in a cycle. Without actors, the deadlock is not detected.
 #[test]
 fn four_way_deadlock_is_reported_only_with_actors() {
     for with_actors in [true, false] {
@@ -306,8 +305,8 @@ fn four_way_deadlock_is_reported_only_with_actors() {
     }
 }
 
-/// An actor that asks for several things at once can come into a cycle unseen. Its upgrade is granted at once, and
-/// another request of the cycle waits for it from then on. Its next upgrade that has to wait is told of the cycle.
+/// An actor with concurrent requests can enter a cycle undetected: its upgrade is granted immediately, and another
+/// request then waits for it. The cycle is reported to the next upgrade in it that has to wait.
 #[test]
 fn upgrade_reports_existing_cycle_through_its_actor() {
     let mut pair = MachineAndModel::bootstrapped();
@@ -318,14 +317,14 @@ fn upgrade_reports_existing_cycle_through_its_actor() {
     let other = expect_token(&pair.acquire_in_session(0, 1, z, "a", S, Wait::Try));
     expect_token(&pair.acquire_dedicated(0, "a", S, Wait::Try));
     for queued in [
-        // This waiter has no actor, and z stands behind it. So z does not wait for x.
+        // This waiter has no actor and z queues behind it, so z does not wait for x.
         pair.acquire_dedicated(0, "dd", X, WAIT),
         pair.acquire_in_session(0, 1, z, "dd", S, WAIT),
         pair.acquire_in_session(0, 1, x, "c", X, WAIT),
     ] {
         assert!(matches!(queued, Outcome::Queued(_)), "{queued:?}");
     }
-    // x is the only holder, so it does not wait. From now on z waits for x, and x waits for z.
+    // x is the only holder, so its upgrade is granted immediately. Now z waits for x, and x waits for z.
     expect_token(&pair.convert(1, shared, "dd", X, WAIT));
     let Outcome::Deadlock(deadlock) = pair.convert(2, other, "a", X, WAIT) else { panic!("z is in a cycle") };
     let steps: Vec<_> = deadlock.cycle.iter().map(|step| (step.actor.as_str(), step.name.as_str())).collect();

@@ -1,4 +1,4 @@
-//! What must hold after every entry, whatever the model says: seen through the public views alone.
+//! Invariants that are checked after every entry, using only the public views and independently of the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use crate::calls::CallTracker;
 use crate::run::CheckResult;
 use crate::steps::NAMESPACES;
 
-/// The state before an entry, as far as the invariants compare with it.
+/// The parts of the state before an entry that the invariants need.
 pub struct StateBeforeEntry {
     now: LogTime,
-    /// Deadlines of the waits, by request: queues at the time.
+    /// Deadline of each waiting request.
     wait_deadlines: BTreeMap<RequestId, u64>,
     highest_token: u64,
 }
@@ -44,7 +44,7 @@ pub fn check_invariants(machine: &StateMachine, before: &StateBeforeEntry, effec
     for lock in &locks {
         check_holders_compatible(lock)?;
     }
-    // What is due but has not ended still blocks others.
+    // Overdue items that have not expired yet still block other waiters.
     let overdue = machine.earliest_deadline().is_some_and(|deadline| deadline < machine.now());
     if !overdue {
         check_no_unblocked_waiter(&locks)?;
@@ -57,7 +57,7 @@ fn check_holders_compatible(lock: &LockView) -> CheckResult {
     if are_all_compatible(&modes) { Ok(()) } else { Err(format!("{} has incompatible holders {modes:?}", lock.name)) }
 }
 
-/// One exclusive, or shared ones, or permits of one limit that suffices.
+/// Returns whether the modes are a single holder, all shared, or permits within one common limit.
 fn are_all_compatible(modes: &[Mode]) -> bool {
     let permits = |mode: &Mode| match mode {
         Mode::Permits { permits, limit } => Some((u64::from(*permits), *limit)),
@@ -71,8 +71,8 @@ fn are_all_compatible(modes: &[Mode]) -> bool {
     modes.len() <= 1 || modes.iter().all(|mode| *mode == Mode::Shared) || semaphore
 }
 
-/// First come, first served: a waiter is blocked only by a lock-delay, or if it does not fit beside the holders and the
-/// waiters ahead at one of its locks.
+/// Checks that every waiter is blocked, on at least one of its locks, by a lock delay or by a conflict with the holders
+/// and earlier waiters.
 fn check_no_unblocked_waiter(locks: &[LockView]) -> CheckResult {
     let mut blocked: BTreeSet<RequestId> = BTreeSet::new();
     let mut waiting: BTreeSet<RequestId> = BTreeSet::new();
@@ -97,8 +97,8 @@ fn is_grantable(lock: &LockView, position: usize, waiter: &WaiterView) -> bool {
     are_all_compatible(&modes)
 }
 
-/// A node gave up a call on its own, in an entry with these effects. What another call was told as granted must still
-/// be held, and what another call waits for must still be awaited. Only their client may give that up.
+/// Checks the effects of a node abandoning a call. A grant reported to another call must still be held, and a wait
+/// shared by another call must still be queued. Only the client may end those.
 pub fn check_abandon_spares_other_calls(
     calls: &CallTracker,
     operation: &Operation,
@@ -107,7 +107,7 @@ pub fn check_abandon_spares_other_calls(
 ) -> CheckResult {
     let (request, attempt, tracks_resends) = match operation {
         Operation::AbandonAcquire(abandon) => (abandon.request, abandon.attempt, true),
-        // Below the level of the other nobody can tell two sends of one attempt apart.
+        // Below the format level of `AbandonAcquire`, two sends of one attempt cannot be distinguished.
         Operation::CancelAcquire(cancel) => (cancel.request, cancel.attempt, false),
         other => return Err(format!("no node gives up a call by {other:?}")),
     };
@@ -131,10 +131,10 @@ pub fn check_abandon_spares_other_calls(
     }
 }
 
-/// Tokens go up, and no wait that was over before this entry's time is granted.
+/// Checks that tokens increase and that no expired waiter is granted.
 fn check_grants(machine: &StateMachine, before: &StateBeforeEntry, effects: &Effects) -> CheckResult {
     let mut last = before.highest_token;
-    // Waits that ended or were armed anew in this entry.
+    // Waits that ended or got a new deadline in this entry.
     let mut rearmed = BTreeSet::new();
     for event in &effects.events {
         match &event.kind {

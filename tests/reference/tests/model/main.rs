@@ -1,4 +1,4 @@
-//! The state machine against the reference model.
+//! Compares the state machine with the reference model.
 #![allow(clippy::unwrap_used, clippy::print_stdout, unreachable_pub)]
 
 mod access;

@@ -1,7 +1,8 @@
-//! Random logs: the same outcomes, events and views after every entry, and a state machine that was rebuilt at random
-//! points goes on the same.
+//! Checks on random logs that outcomes, events and views match the model after every entry, including after the state
+//! machine is rebuilt at random points.
 //!
-//! `LEASEHOLD_PROPTEST_COMMANDS` sets how many commands a run has. `LEASEHOLD_PROPTEST_SEED` repeats one part of one.
+//! `LEASEHOLD_PROPTEST_COMMANDS` sets the number of commands in a run. `LEASEHOLD_PROPTEST_SEED` reproduces one thread
+//! of a run.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,16 +18,16 @@ use crate::strategies::log_strategy;
 use crate::transcript::Transcript;
 
 const DEFAULT_COMMAND_COUNT: u64 = 1_000_000;
-/// Parts of a run, each with a seed of its own, on as many threads.
+/// Each thread uses its own seed.
 const THREAD_COUNT: u64 = 4;
-/// Logs that are tried to make a failed one smaller.
+/// Maximum number of candidate logs to try when shrinking a failure.
 const SHRINK_STEPS_MAX: usize = 4_000;
 
 fn env_u64(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
 }
 
-/// Runs a log. A panic of the state machine is a verdict too.
+/// Runs a log, treating a panic as a failure.
 fn check_log(log: &LogSpec, run: &mut ComparisonRun) -> CheckResult {
     catch_unwind(AssertUnwindSafe(|| run.log(log))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -39,7 +40,7 @@ fn fails(log: &LogSpec) -> bool {
     check_log(log, &mut ComparisonRun::new(log.tight_bounds)).is_err()
 }
 
-/// The smallest log found that still fails.
+/// Returns the smallest failing log that was found.
 fn shrink(tree: &mut impl ValueTree<Value = LogSpec>) -> LogSpec {
     let mut smallest = tree.current();
     let mut has_candidate = tree.simplify();
@@ -58,8 +59,7 @@ fn shrink(tree: &mut impl ValueTree<Value = LogSpec>) -> LogSpec {
     smallest
 }
 
-/// Removes entries and steps as long as the log still fails. The rest was simplified before, and may no longer need
-/// them.
+/// Removes entries and steps for as long as the log still fails. Earlier shrinking may have made them redundant.
 fn remove_redundant_steps(mut log: LogSpec) -> LogSpec {
     for index in (0..log.entries.len()).rev() {
         let mut shorter = log.clone();
@@ -116,7 +116,8 @@ fn report_failure(seed: u64, log: &LogSpec) -> ! {
     )
 }
 
-/// Takes longer than 5 s: hundreds of thousands of random commands, as rare mixtures are what differs.
+/// Takes longer than 5 s, because differences show up only in rare combinations and need hundreds of thousands of
+/// commands.
 #[test]
 fn state_machine_matches_reference_model_on_random_logs() {
     let commands = env_u64("LEASEHOLD_PROPTEST_COMMANDS").unwrap_or(DEFAULT_COMMAND_COUNT);

@@ -1,4 +1,4 @@
-//! From a step to the command that it stands for at this point of the log.
+//! Resolves generated steps to commands, based on the current state of the model.
 
 use bytes::Bytes;
 use leasehold_reference::Model;
@@ -15,7 +15,7 @@ use crate::steps::{
     self, ACTORS, CLIENT_COUNT, ExactRenewal, LOCK_NAMES, LeaseSelector, NAMESPACES, SESSION_COUNT, Step, TokenSelector,
 };
 
-/// Clients' counters and what they sent.
+/// Tracks the clients' request counters and earlier requests.
 #[derive(Default)]
 pub struct StepResolver {
     counters: [u64; CLIENT_COUNT as usize],
@@ -24,12 +24,11 @@ pub struct StepResolver {
     pub calls: CallTracker,
 }
 
-/// The request id of a hold. No other request has it.
+/// Returns the request ID of a hold, which no other request uses.
 fn hold_id(number: usize) -> RequestId {
     RequestId { client: 0, counter: 1_000_000 + number as u64 }
 }
 
-/// A session's id.
 pub fn session_id(number: u64) -> LeaseId {
     LeaseId((1 << 64) + u128::from(number))
 }
@@ -46,7 +45,7 @@ fn value_bytes(value: u8) -> Bytes {
     Bytes::from(vec![value; value.into()])
 }
 
-/// One of several flaws, if any.
+/// Applies the selected mutation, if any.
 fn apply_mutation<T>(target: &mut T, mutation: Option<&Index>, mutations: &[fn(&mut T)]) {
     if let Some(mutation) = mutation {
         mutation.get(mutations)(target);
@@ -81,7 +80,7 @@ const INVALID_ACQUIRE_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.lease = LeaseRequest::Own { ttl_ms: 5 },
     |a| a.lease = LeaseRequest::Own { ttl_ms: u64::MAX },
     |a| a.lease = LeaseRequest::Session { session: LeaseId(7) },
-    // Of the first acquires: no session, but alive for a while.
+    // IDs of early dedicated leases, which stay alive for a while but are not sessions.
     |a| a.lease = LeaseRequest::Session { session: LeaseId(100) },
     |a| a.lease = LeaseRequest::Session { session: LeaseId(103) },
     |a| a.actor = Some(String::new()),
@@ -92,7 +91,7 @@ const INVALID_ACQUIRE_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.wait = Wait::For { wait_ms: 2_001 },
 ];
 
-/// What a convert must not say, although an acquire may.
+/// Mutations that are invalid for a conversion, although most are valid for an ordinary acquire.
 const INVALID_CONVERT_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.locks.clear(),
     |a| a.locks.push(LockRequest { name: "c".into(), mode: Mode::Shared }),
@@ -183,7 +182,7 @@ impl StepResolver {
                     metadata: String::new(),
                     lease: LeaseRequest::Convert { token: held.1 },
                     wait: to_wait(*wait_ms),
-                    // Mostly none, sometimes the grant's, or another one.
+                    // No actor, the grant's actor, or a possibly different one.
                     actor: match actor {
                         None => None,
                         Some(0) => Some(ACTORS[0].into()),
@@ -249,7 +248,7 @@ impl StepResolver {
         self.acquires.pop();
         let lease = match acquire.lease {
             LeaseRequest::Own { ttl_ms } => LeaseRequest::Hold { ttl_ms },
-            // Not that of a hold.
+            // Keep a lease request that is invalid for a hold.
             LeaseRequest::Session { .. } if step.mutation.is_some() => acquire.lease,
             _ => LeaseRequest::Hold { ttl_ms: 1_000 },
         };
@@ -278,7 +277,7 @@ impl StepResolver {
             steps::LeaseRequestSpec::Dedicated { ttl_ms } => (LeaseRequest::Own { ttl_ms: *ttl_ms }, None, true),
             steps::LeaseRequestSpec::Session { open_session_index, session: number, sets_owner } => {
                 let sessions: Vec<LeaseId> = model.leases().filter(|lease| lease.is_session()).collect();
-                // Numbers beyond the sessions there may be stand for any open one.
+                // Numbers outside the session range select any open session.
                 if *number < SESSION_COUNT {
                     (LeaseRequest::Session { session: session_id(*number) }, step.actor, *sets_owner)
                 } else if sessions.is_empty() {
@@ -311,7 +310,8 @@ impl StepResolver {
     }
 }
 
-/// Commands that name tokens and leases, and the cluster's own.
+/// Resolves the steps that do not depend on earlier requests: those that use tokens or leases, and cluster-wide
+/// commands.
 fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
     match step {
         Step::Release { tokens, all_or_nothing, mutation } => {
@@ -347,7 +347,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
                 owner: format!("opener {owner}"),
                 metadata: String::new(),
             };
-            // Most duplicates are true ones.
+            // Make most repeated opens exact duplicates.
             if let Some(existing) = model.open_session_command(open.session).filter(|_| *owner == 0) {
                 open = existing.clone();
             }
@@ -375,7 +375,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
         }
         Step::ChangeLimits { namespace, changes, mutation } => {
             let item = |(limit, value): &(Index, Option<Index>)| {
-                // Few of what counts things: otherwise the limits would never be reached again.
+                // Keep count limits small, or they would never be reached again.
                 let limit = *limit.get(&Limit::ALL);
                 let LimitRange { lowest, highest, .. } = limit.range();
                 let upper = if limit.unit() == LimitUnit::Count { highest.min(6) } else { highest };
@@ -405,7 +405,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
     }
 }
 
-/// The lock and the token that are meant.
+/// Returns the selected lock and token.
 fn resolve_token(token: &TokenSelector, model: &Model) -> ((String, String), FencingToken) {
     let held: Vec<_> =
         model.held_locks().map(|(token, namespace, name)| (token, namespace.to_owned(), name.to_owned())).collect();
@@ -449,7 +449,7 @@ fn resolve_renewal(item: &steps::RenewalSpec, model: &Model) -> RenewLease {
     RenewLease { lease, ttl_ms: item.ttl_ms, exact }
 }
 
-/// Another request of a hold, with a change of what may differ between its requests.
+/// Changes one of the fields that may differ between the requests of a hold.
 fn vary_hold(mut hold: Acquire, change: u8) -> Acquire {
     match (change, &mut hold.lease) {
         (0, LeaseRequest::Hold { ttl_ms }) => *ttl_ms = ttl_ms.saturating_mul(3),

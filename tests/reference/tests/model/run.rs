@@ -1,4 +1,4 @@
-//! One log through the state machine and the model.
+//! Runs one log through the state machine and the model, and compares them.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,14 @@ use crate::strategies::{bootstrap_limits, high_contention_limits};
 use crate::transcript::Transcript;
 use crate::{access, invariants};
 
-/// What machine and model differ in.
+/// The error describes how the state machine and the model differ.
 pub type CheckResult = Result<(), String>;
 
 pub fn bootstrap_command(level: u32, limits: Limits) -> BootstrapCluster {
     BootstrapCluster { cluster: ClusterId(9), counter_start: 100, limits, level }
 }
 
-/// In the place of a lost cluster, with a limit of a namespace.
+/// Builds a restore command that includes limit overrides for one namespace.
 fn restore_command(
     found: BootstrapCluster,
     quiet_ms: u64,
@@ -77,12 +77,12 @@ pub struct ComparisonRun {
     leader: LeaderStamp,
     index: u64,
     resolver: StepResolver,
-    /// What `take_changes` said so far.
+    /// The rows accumulated from `take_changes`.
     checkpoint_rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Entries since.
+    /// Entries applied since the last checkpoint.
     log: Vec<(EntryId, Batch)>,
     pub coverage: Coverage,
-    /// What was said, for people. None: nobody asked.
+    /// A human-readable record of the run, if one was requested.
     pub transcript: Option<Transcript>,
 }
 
@@ -110,7 +110,7 @@ impl ComparisonRun {
         }
     }
 
-    /// The whole of a log, from its founding on.
+    /// Bootstraps the cluster and runs the whole log.
     pub fn log(&mut self, log: &LogSpec) -> CheckResult {
         let leader = self.leader;
         let limits = if log.high_contention { high_contention_limits() } else { bootstrap_limits() };
@@ -167,7 +167,7 @@ impl ComparisonRun {
 
     fn build_command(&mut self, sender: &Sender, step: &Step, not_after: Option<LogTime>) -> Command {
         let operation = self.resolver.resolve(step, &self.model);
-        // What a node does on its own has no caller.
+        // Commands that a node sends on its own have no principal.
         let sender = if matches!(step, Step::AbortCall { .. }) { &Sender::Anonymous } else { sender };
         Command { principal: access::resolve_principal(sender, &operation, &self.model), not_after, operation }
     }
@@ -220,7 +220,8 @@ impl ComparisonRun {
         Ok(())
     }
 
-    /// Whether the first command of an entry is a try that could have been answered without it, at the entry's time.
+    /// Returns a coverage label if the entry's first command is a try-lock that could have been denied without a log
+    /// entry.
     fn precheck_label(&self, batch: &Batch) -> Option<&'static str> {
         let Operation::Acquire(acquire) = &batch.commands.first()?.operation else { return None };
         let held = self.machine.precheck_try_lock(acquire, batch.at)?;
@@ -258,7 +259,7 @@ impl ComparisonRun {
         self.compare_lookups_by_id()
     }
 
-    /// What can be asked about single ids.
+    /// Compares lookups of individual requests, leases and tokens.
     fn compare_lookups_by_id(&self) -> CheckResult {
         let (machine, model) = (&self.machine, &self.model);
         for acquire in self.resolver.acquires.iter().rev().take(10).chain(self.resolver.holds.iter().rev().take(5)) {
@@ -282,7 +283,7 @@ impl ComparisonRun {
         Ok(())
     }
 
-    /// What the checkpoint would hold equals the rows of the whole.
+    /// Checks that the accumulated changes reproduce the full set of rows.
     fn check_checkpoint(&mut self) -> CheckResult {
         let changes = self.machine.take_changes();
         ensure_equal("applied in the changes", &changes.applied, &self.machine.applied())?;
@@ -305,7 +306,7 @@ impl ComparisonRun {
         }
     }
 
-    /// A restart: the last checkpoint, and the log after it.
+    /// Simulates a restart from the last checkpoint and the subsequent log entries.
     fn check_replay(&mut self) -> CheckResult {
         let mut copy = match self.checkpoint_rows.is_empty() {
             true => StateMachine::new(),
@@ -321,7 +322,7 @@ impl ComparisonRun {
     fn check_restore(&mut self) -> CheckResult {
         let copy = from_rows(self.machine.rows())?;
         self.compare_and_replace_machine(copy.with_bounds(self.bounds))?;
-        // Nothing is pending in it: its checkpoint is the rows that it came from.
+        // The copy has no pending changes, so its rows become the checkpoint.
         self.checkpoint_rows = self.machine.rows().into_iter().collect();
         self.log.clear();
         Ok(())
@@ -355,7 +356,7 @@ fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<State
     StateMachine::from_rows(rows).map_err(|error| format!("rows make no machine: {error}"))
 }
 
-/// The texts are for people: the model does not know them.
+/// Removes the human-readable error text, which the model does not produce.
 fn strip_error_text(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Refused(Rejection::Invalid { field, .. }) => {

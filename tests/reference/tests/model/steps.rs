@@ -1,5 +1,5 @@
-//! Random logs. A step holds picks that are resolved while the log runs, so that a log still makes sense when shrinking
-//! has taken parts of it away.
+//! Specifications of random logs. Steps contain selectors that are resolved while the log runs, so that a log stays
+//! meaningful when shrinking removes parts of it.
 
 use leasehold_state_machine::{ChangeAccess, Limits};
 use proptest::sample::Index;
@@ -10,20 +10,20 @@ pub const ACTORS: [&str; 3] = ["x", "y", "z"];
 pub const CLIENT_COUNT: u64 = 4;
 pub const SESSION_COUNT: u64 = 4;
 
-/// A cluster's whole life.
+/// A log that starts with the cluster's bootstrap.
 #[derive(Debug, Clone)]
 pub struct LogSpec {
-    /// Small capacities of the tables.
+    /// Whether to use small capacity bounds.
     pub tight_bounds: bool,
-    /// How many times slower than drawn the time runs.
+    /// Divides the generated time increments.
     pub time_divisor: u64,
-    /// The format level that it is founded with.
+    /// The format level at bootstrap.
     pub level: u32,
-    /// Begins with open sessions that live long, and with roomy limits: there is much waiting, also in circles.
+    /// Starts with long-lived sessions and high limits, which produces long queues and deadlocks.
     pub high_contention: bool,
-    /// It takes the place of a lost cluster, and begins with a quiet time of so many ms.
+    /// If set, the cluster starts from a restore with a grace period of this length.
     pub grace_period_ms: Option<u64>,
-    /// What was saved says who may do what.
+    /// Whether the restore includes principals.
     pub restores_access: bool,
     pub entries: Vec<EntrySpec>,
 }
@@ -38,16 +38,16 @@ pub struct EntrySpec {
     pub follow_up: FollowUp,
 }
 
-/// What the entry's stamp says.
+/// The timestamp of an entry.
 #[derive(Debug, Clone)]
 pub enum TimeSpec {
-    /// So much after log time.
+    /// An offset from the current log time, in milliseconds.
     Advance(i64),
-    /// The earliest deadline, or a little before or after it.
+    /// An offset from the earliest deadline, in milliseconds.
     NearDeadline(i64),
 }
 
-/// Under which leader the entry lies, and which one stamped it.
+/// Which leader stamped the entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StampedBy {
     Leader,
@@ -56,53 +56,50 @@ pub enum StampedBy {
     DeposedLeader,
 }
 
-/// What is tried after the entry.
+/// A check to run after the entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FollowUp {
     Nothing,
-    /// Take the changed rows.
+    /// Takes the changed rows.
     Checkpoint,
-    /// Go on with a state machine built from the last checkpoint and the log after it.
+    /// Continues with a state machine rebuilt from the last checkpoint and the subsequent entries.
     Replay,
-    /// Go on with a state machine built from all rows.
+    /// Continues with a state machine rebuilt from all rows.
     Restore,
-    /// Go on with what a snapshot file says.
+    /// Continues with a state machine loaded from a snapshot file.
     Snapshot,
 }
 
-/// Who sends a command.
 #[derive(Debug, Clone)]
 pub enum Sender {
     Anonymous,
     Secret,
-    /// Who has a token, known or not.
+    /// An access token, which may or may not be registered.
     Token(u8),
-    /// A caller that is known, if there is one.
+    /// A registered principal, if there is one.
     ExistingPrincipal(Index),
-    /// The same for all requests of a client, as long as nobody comes or goes.
+    /// The same principal for all of a client's requests, until principals are added or removed.
     ClientPrincipal,
 }
 
-/// One command.
 #[derive(Debug, Clone)]
 pub enum Step {
     Acquire(AcquireSpec),
-    /// Converts a grant.
     Convert {
         client: u64,
         token: TokenSelector,
-        /// To the mode that it has, or to permits.
+        /// Overrides the target mode, possibly with the current mode or with permits.
         invalid_mode: Option<ModeSpec>,
         wait_ms: Option<u64>,
         low_water_mark_distance: u64,
         actor: Option<usize>,
         mutation: Option<Index>,
     },
-    /// The very same command as an earlier acquire.
+    /// An exact duplicate of an earlier acquire.
     Resend {
         nth_last: usize,
     },
-    /// A later or earlier attempt of an earlier acquire, perhaps with another wait or another body.
+    /// A different attempt of an earlier acquire, possibly with a different wait or body.
     OtherAttempt {
         nth_last: usize,
         attempt_delta: i32,
@@ -110,13 +107,13 @@ pub enum Step {
         low_water_mark_distance: u64,
         change_body: bool,
     },
-    /// A client gives up.
+    /// A cancel sent by the client.
     Cancel {
         nth_last: usize,
         attempt: u32,
         unless_renewed: bool,
     },
-    /// The call of an earlier acquire breaks off, and its node cancels.
+    /// An earlier acquire's call is aborted, and its node cancels it.
     AbortCall {
         nth_last: usize,
     },
@@ -125,16 +122,16 @@ pub enum Step {
         counter_offset: u64,
         attempt: u32,
     },
-    /// An earlier hold again, or a new one.
+    /// Repeats an earlier hold or starts a new one.
     Hold {
-        /// What differs from the first request of a known hold.
+        /// Selects which field differs from the hold's first request.
         variation: u8,
         nth_last: Option<usize>,
         new_acquire: AcquireSpec,
         send_number: u32,
         token: Option<TokenSelector>,
     },
-    /// The end of an earlier hold, or of one to come.
+    /// Ends an earlier hold, or one that has not started yet.
     EndHold {
         nth_last: Option<usize>,
     },
@@ -146,7 +143,7 @@ pub enum Step {
     Renew {
         leases: Vec<RenewalSpec>,
         all_or_nothing: bool,
-        /// Names how often the leases were renewed: less so many, for one that comes late.
+        /// If set, sends each lease's renewal count minus this value. A nonzero value simulates a stale renewal.
         renewal_count_lag: Option<u32>,
     },
     CloseLease {
@@ -174,7 +171,8 @@ pub enum Step {
         limits: Limits,
         mutation: Option<Index>,
     },
-    /// Limits one by one: the number of each, and where its value lies in its range. None: back to the cluster's.
+    /// Changes individual limits. Each change selects a limit and a value in its range, or `None` to inherit the
+    /// cluster's value.
     ChangeLimits {
         namespace: Option<usize>,
         changes: Vec<(Index, Option<Index>)>,
@@ -183,17 +181,16 @@ pub enum Step {
     SetLevel {
         level: u32,
     },
-    /// Raises the counters by so many, or less if that is negative.
+    /// Raises the counters to the next token plus `delta`, which may be negative.
     RaiseCounters {
         delta: i64,
     },
     ChangeAccess(ChangeAccess),
     Bootstrap,
-    /// A quiet time ends earlier by so much, or later if that were possible.
+    /// Moves the end of the grace period by `delta_ms`. Attempts to extend it have no effect.
     ShortenGracePeriod {
         delta_ms: i64,
     },
-    /// The end of a quiet time.
     EndGracePeriod,
     Tick,
 }
@@ -224,7 +221,7 @@ pub enum LeaseRequestSpec {
     Dedicated {
         ttl_ms: u64,
     },
-    /// An open one, if there is one; of `session` otherwise.
+    /// Uses session number `session`, or any open session if that number is out of range.
     Session {
         open_session_index: Index,
         session: u64,
@@ -232,18 +229,16 @@ pub enum LeaseRequestSpec {
     },
 }
 
-/// Which token is meant.
 #[derive(Debug, Clone)]
 pub enum TokenSelector {
-    /// One that is held; None are: the last one given out.
+    /// A held token, or the last one issued if none is held.
     Held(Index),
-    /// So many before the next one.
+    /// The token this many before the next one to be issued.
     Recent(u64),
-    /// One that is held, with the name of another lock.
+    /// A held token, paired with the name of a different lock.
     WrongLock(Index),
 }
 
-/// Which lease is meant.
 #[derive(Debug, Clone)]
 pub enum LeaseSelector {
     Live(Index),
@@ -258,11 +253,11 @@ pub struct RenewalSpec {
     pub exact: ExactRenewal,
 }
 
-/// Whether a renewal sets an exact time.
+/// Whether a renewal sets an exact deadline, and with which token.
 #[derive(Debug, Clone)]
 pub enum ExactRenewal {
     Disabled,
-    /// With a token of the lease.
+    /// Uses one of the lease's own tokens.
     LeaseToken(Index),
     AnyToken(TokenSelector),
 }

@@ -1,4 +1,4 @@
-//! Draws random logs.
+//! Proptest strategies for random logs.
 
 use leasehold_state_machine::Limits;
 use proptest::prelude::*;
@@ -10,14 +10,13 @@ use crate::steps::{
     LogSpec, ModeSpec, NAMESPACES, RenewalSpec, SESSION_COUNT, Sender, StampedBy, Step, TimeSpec, TokenSelector,
 };
 
-/// Entries of one log.
 const ENTRIES_PER_LOG_MAX: usize = 100;
 
 pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
     let time_divisor = prop_oneof![Just(1u64), Just(4), Just(20)];
     prop_oneof![
         6 => log_with(any::<bool>(), time_divisor.clone(), Just(false), grace_period_ms(0.08), anonymous_steps(step_strategy())),
-        // A crowd needs time to gather.
+        // Slow down time so that queues can build up.
         4 => log_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
         3 => log_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
     ]
@@ -57,7 +56,7 @@ fn log_with(
         )
 }
 
-/// One lock, a session, an actor, a long wait: what circles of waits are made of.
+/// Generates acquires that tend to deadlock: one lock, a session, an actor and a long wait.
 fn deadlock_step() -> impl Strategy<Value = Step> {
     let mode = prop_oneof![3 => Just(ModeSpec::Exclusive), 1 => Just(ModeSpec::Shared)];
     (client(), 0..LOCK_NAMES.len(), mode, any::<Index>(), 0..ACTORS.len(), 1_000..2_000u64).prop_map(
@@ -232,7 +231,7 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
         )
 }
 
-/// The last one is rare: tight bounds have no room for it.
+/// The last client is rare, because the tight bounds have no room for it.
 fn client() -> impl Strategy<Value = u64> {
     prop_oneof![20 => 0..CLIENT_COUNT - 1, 1 => Just(CLIENT_COUNT - 1)]
 }
@@ -250,7 +249,7 @@ fn invalid_conversion_mode() -> impl Strategy<Value = Option<ModeSpec>> {
     prop_oneof![20 => Just(None), 1 => mode().prop_map(Some)]
 }
 
-/// None: a try.
+/// `None` means a try-lock.
 fn wait_ms() -> impl Strategy<Value = Option<u64>> {
     prop_oneof![6 => Just(None), 24 => (1..2_000u64).prop_map(Some)]
 }
@@ -267,7 +266,8 @@ fn actor() -> impl Strategy<Value = Option<usize>> {
     prop::option::weighted(0.7, 0..ACTORS.len())
 }
 
-/// How far the lowest unanswered counter is behind the request's own; 0: the client says nothing.
+/// Generates the position of the low-water mark: 1 puts it at the request's counter, and each further step one lower. 0
+/// means that no mark is sent.
 fn low_water_mark_distance() -> impl Strategy<Value = u64> {
     prop_oneof![40 => Just(0u64), 40 => 1..6u64]
 }
@@ -298,7 +298,6 @@ fn renew_lease() -> impl Strategy<Value = RenewalSpec> {
     (lease(), ttl_ms, exact).prop_map(|(lease, ttl_ms, exact)| RenewalSpec { lease, ttl_ms, exact })
 }
 
-/// What the cluster is founded with.
 pub fn bootstrap_limits() -> Limits {
     Limits {
         leases_max: 7,
@@ -317,7 +316,6 @@ pub fn bootstrap_limits() -> Limits {
     }
 }
 
-/// The same with room for a crowd.
 pub fn high_contention_limits() -> Limits {
     Limits { leases_max: 30, waiters_per_lock_max: 10, locks_per_lease_max: 12, ..bootstrap_limits() }
 }

@@ -1,4 +1,4 @@
-//! A log in words, for people who read a failed case.
+//! Formats a log for diagnosing test failures.
 
 use std::fmt::Write;
 

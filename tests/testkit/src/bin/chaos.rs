@@ -174,7 +174,7 @@ fn run_single(args: &ChaosArgs) -> Result<bool> {
     }
     if std::env::var_os("LEASEHOLD_BIN").is_none() || args.binary.is_some() {
         let binary = resolve_binary(args)?;
-        // The path is passed to the re-executed process in the hub.
+        // Pass the path on, so that the process can use it after re-executing itself in the hub namespace.
         return run_in_hub(args, seed, &binary);
     }
     run_in_hub(args, seed, leasehold_binary()?)

@@ -21,7 +21,7 @@ pub struct BatchOptions {
     /// Seed of the first run. Later runs use consecutive seeds.
     pub seed: u64,
     pub runs: u64,
-    /// Maximum number of additional runs to perform while supported cells remain uncovered.
+    /// Maximum number of additional runs to perform while the coverage matrix has uncovered cells for supported faults.
     pub extra_runs_max: u64,
     pub concurrency: usize,
     /// Output directory, with one subdirectory per run.

@@ -41,7 +41,7 @@ pub struct ClientSettings {
     pub dir: PathBuf,
     /// The `chaos` subcommand, with its arguments, that runs the client.
     pub subcommand_args: Vec<String>,
-    /// See [`WorkloadOptions::copies`](crate::workload::WorkloadOptions::copies).
+    /// See [`WorkloadOptions::sends_duplicates`](crate::workload::WorkloadOptions::sends_duplicates).
     pub send_duplicates: bool,
     pub uses_access_tokens: bool,
 }

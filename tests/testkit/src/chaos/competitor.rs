@@ -24,7 +24,7 @@ pub struct CompetitorProfile {
     /// TTL of every lease.
     pub ttl: Duration,
     pub wait_timeout: Duration,
-    /// In one of this many waits, the client simulates a stall and does not keep its lease alive while waiting.
+    /// The client simulates a stall on one in N waits, by not keeping its lease alive while it waits.
     pub skip_keep_alive_one_in: u32,
     /// Maximum duration of a normal hold.
     pub hold_time_max: Duration,

@@ -154,7 +154,7 @@ fn sample_loop(samples: &Mutex<ContentionSamples>, stop: &AtomicBool) {
 /// Cumulative time of all CPUs, in clock ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CpuUsage {
-    /// Idle and busy time.
+    /// Sum of idle and busy time.
     total: u64,
     busy: u64,
     /// Time used by this process and its descendants.

@@ -66,7 +66,6 @@ pub struct RunOptions {
     pub repro_command: String,
 }
 
-/// The result of a chaos run.
 #[derive(Debug)]
 pub struct ChaosOutcome {
     pub report: RunReport,

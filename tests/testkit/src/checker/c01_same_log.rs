@@ -1,4 +1,4 @@
-//! C1: every node applies the same entries with the same outcomes, and the reference model agrees with them.
+//! C1: every node applies the same entries with the same outcomes, and the reference model produces those outcomes too.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// What two nodes say differently about one index.
+/// Describes the first difference between two nodes' entries at the same index.
 fn describe_difference(a: &DumpEntry, b: &DumpEntry) -> Option<String> {
     let describe =
         |field: &str, a: &dyn std::fmt::Debug, b: &dyn std::fmt::Debug| Some(format!("{field}: {a:?} and {b:?}"));

@@ -1,7 +1,7 @@
-//! C2: fencing tokens strictly increase, over the whole cluster and for ever; none is given out twice.
+//! C2: fencing tokens strictly increase across the cluster for its entire lifetime, and no token is issued twice.
 //!
-//! This also holds after older copies of data folders were put back. So two checks need only what the clients saw: the
-//! logs may have lost grants.
+//! This must also hold after a data directory rollback, when the logs may have lost grants. Two of the checks therefore
+//! use only the client history.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
     check_order(facts, report);
     let Some(log) = &facts.log else { return };
-    // Only of these is it known when they were made: a repeated answer names an older token.
+    // Only newly issued grants have a known grant time: the response to a duplicate request returns an older token.
     let mut grants: Vec<_> = log.newly_issued_grants().collect();
     grants.sort_by_key(|grant| (grant.token, grant.applied.log_position()));
     grants.dedup_by_key(|grant| grant.token);
@@ -47,8 +47,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// Of two grants of any locks, the one with the greater token cannot have been answered before the other one was first
-/// asked for.
+/// Checks that for any two grants, even of different locks, the one with the higher token did not complete before the
+/// other was first requested.
 fn check_order(facts: &Facts<'_>, report: &mut Report) {
     let mut first_sends: BTreeMap<RequestId, Moment> = BTreeMap::new();
     for record in facts.records {
@@ -59,7 +59,7 @@ fn check_order(facts: &Facts<'_>, report: &mut Report) {
             *first = record.invoked_at.min(*first);
         }
     }
-    // From the greatest token down: the earliest answer among the greater ones.
+    // Iterate in descending token order, tracking the earliest response among the higher tokens.
     let mut earliest: Option<(Moment, u64)> = None;
     for (token, record) in
         facts.tokens.iter().rev().filter_map(|(token, token_history)| Some((*token, token_history.acquire()?)))
@@ -98,7 +98,7 @@ mod tests {
         fixture.assert_violated(C2, &["C2", "token 5", "twice", "default/a", "default/b"]);
     }
 
-    /// The second one was given out by nodes that had forgotten the first one.
+    /// The second token was issued by nodes that had lost the first grant.
     #[test]
     fn decreasing_token_is_detected_from_history_alone() {
         Fixture::default().granted("a", 5, 0, 50).granted("b", 6, 10, 20).assert_holds(C2);
@@ -106,7 +106,7 @@ mod tests {
         fixture.assert_violated(C2, &["C2", "token 6", "0.010000 s", "token 5", "0.020000 s"]);
     }
 
-    /// The wait ended with a grant, its holder renewed, and another send of the request is told of it.
+    /// The waiter is granted the lock and renews the lease, and then a duplicate of its request returns the same grant.
     #[test]
     fn repeated_response_after_renewal_may_carry_older_token() {
         let fixture = Fixture::default().bootstrapped().acquire(2, "b", 2, None, granted_outcome("b", 8));

@@ -1,6 +1,8 @@
-//! C3: refusals are linearizable too. A try that is told "held" needs a moment between its call and its answer at which
-//! somebody may have held the lock, or have waited for it, or its lock-delay may have run. Such answers need not be in
-//! the log, so the clients' histories say; the log says only what became of requests whose clients never heard of it.
+//! C3: denials are linearizable too. A try-lock may return "held" only if, at some point during the call, the lock may
+//! have had a holder, a waiter or an active lock delay.
+//!
+//! Denials are not necessarily logged, so this check is based on the client history. It uses the log only for requests
+//! whose outcome the client never received.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,7 @@ use super::report::{Invariant::C3, Report};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record, Response};
 
-/// From when until when a lock may have been in the way of others.
+/// An interval during which a lock may have been unavailable to other clients.
 type BusyInterval = (Moment, Moment);
 
 const FOREVER: Moment = Moment(u64::MAX);
@@ -22,7 +24,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut busy = busy_intervals(facts);
     for intervals in busy.values_mut() {
         intervals.sort_unstable();
-        // Each now ends when the last of those that began no later has ended.
+        // Replace each end with the running maximum, so that one binary search finds any overlap.
         let mut last = Moment::default();
         for (_, end) in intervals.iter_mut() {
             last = last.max(*end);
@@ -35,7 +37,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         else {
             continue;
         };
-        // Of several locks another one may have been held.
+        // A multi-lock request may have been denied because of one of its other locks.
         if acquire.lock_count > 1 {
             continue;
         }
@@ -54,15 +56,15 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<BusyInterval>> {
     let superseded = superseded_times(facts);
     let (cancelled, request_ends) = (cancel_times(facts), request_end_times(facts));
-    // Of what its client never heard, the log says what became.
+    // If the client never received the outcome, take the end of the request from the log.
     let unobserved_end = |acquire: &Acquire| match (&request_ends, acquire.request) {
         (Some(request_ends), Some(request)) => request_ends.get(&request).map(|(end, may_delay)| {
-            // A convert keeps the lock-delay of what it replaced.
+            // A conversion inherits the lock delay of the grant it replaces.
             let delays = *may_delay && (acquire.lock_delay_ms > 0 || acquire.replaces.is_some());
             if delays { FOREVER } else { *end }
         }),
-        // A cancel keeps a convert that was granted, under a token that nobody was told; a lease may have run
-        // out before.
+        // A cancel does not undo a granted conversion, whose token no client received. The lease may also have expired
+        // before the cancel, which starts the lock delay.
         _ if acquire.replaces.is_some() || acquire.lock_delay_ms > 0 => Some(FOREVER),
         (_, request) => request.and_then(|request| cancelled.get(&request).copied()).or(Some(FOREVER)),
     };
@@ -76,7 +78,7 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<BusyInterval>>
                 let ended = if acquire.lock_delay_ms > 0 { FOREVER } else { ended };
                 Some(ended.min(superseded.get(token).copied().unwrap_or(FOREVER)))
             }
-            // One send has failed, and another one may wait or hold.
+            // One attempt failed, but another may still be waiting for the lock or holding it.
             Response::Failed { .. } if acquire.attempts > 1 => unobserved_end(acquire),
             Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => None,
             Response::WaitEnded | Response::Deadlock | Response::Failed { .. } => record.completed_at,
@@ -89,12 +91,13 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<BusyInterval>>
     busy
 }
 
-/// By when a grant had certainly ended by what its holder, or somebody with force, was answered.
+/// Returns the time by which a grant had definitely ended, based on the responses to its holder's calls and to
+/// force-releases.
 fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> Moment {
     let ended = |record: &Record| {
         let has_ended = match record.response {
             Response::Released(_) | Response::Closed(_) | Response::Cancelled => true,
-            // It was replaced.
+            // A conversion replaced the grant.
             Response::Granted { .. } => matches!(&record.call, Call::Acquire(_)),
             _ => false,
         };
@@ -103,7 +106,8 @@ fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> M
     facts.ending_calls(token_history).filter_map(ended).min().unwrap_or(FOREVER)
 }
 
-/// By when a grant had certainly ended because a later one that excludes it was answered.
+/// Returns, per token, the time by which the grant had definitely ended because a later conflicting grant had
+/// completed.
 fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     let mut earliest: BTreeMap<&str, Moment> = BTreeMap::new();
     let mut superseded = BTreeMap::new();
@@ -121,7 +125,7 @@ fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     superseded
 }
 
-/// By when a request's wait or grant had certainly ended because its cancel was answered.
+/// Returns, per request, the time by which its wait or grant had definitely ended because its cancel had completed.
 fn cancel_times(facts: &Facts<'_>) -> BTreeMap<RequestId, Moment> {
     let cancel_time = |record: &Record| match (&record.call, &record.response, record.completed_at) {
         (Call::Cancel(request), Response::Cancelled, Some(complete)) => Some((*request, complete)),
@@ -130,8 +134,8 @@ fn cancel_times(facts: &Facts<'_>) -> BTreeMap<RequestId, Moment> {
     facts.records.iter().filter_map(cancel_time).collect()
 }
 
-/// By when each request neither waited nor held any more, as the log has it, and whether a lock-delay may follow. One
-/// that is not there was never in anybody's way. None: the log is not known.
+/// Returns, per request, the time by which the log shows it neither waiting nor holding, and whether a lock delay may
+/// follow. A request that is missing from the map never blocked another. Returns `None` if there is no replayed log.
 fn request_end_times(facts: &Facts<'_>) -> Option<BTreeMap<RequestId, (Moment, bool)>> {
     let replay = facts.replay.as_ref()?;
     let apply_times = LatestApplyTimes::from_facts(facts);
@@ -172,7 +176,7 @@ mod tests {
         with_denial(between, 65, 79).assert_violated(C3, &["told held"]);
     }
 
-    /// One of two sends failed, and the other one went on waiting.
+    /// One of two attempts failed while the other kept waiting.
     #[test]
     fn retried_request_with_one_failed_attempt_justifies_denial() {
         let failed = |attempts| {
@@ -209,7 +213,7 @@ mod tests {
         with_denial(cancelled, 500, 510).assert_violated(C3, &["told held"]);
     }
 
-    /// Its client was killed: the log says when its lease ran out.
+    /// The client was killed, so only the log shows when its lease expired.
     #[test]
     fn unobserved_grant_justifies_denial_until_it_ends_in_log() {
         let log = || {
@@ -228,7 +232,7 @@ mod tests {
         denied.assert_violated(C3, &["default/c", "told held"]);
     }
 
-    /// The cancel found its lease run out, and its lock-delay begun.
+    /// By the time of the cancel, the lease had expired and the lock delay had started.
     #[test]
     fn lock_delay_of_canceled_request_justifies_denial() {
         let delayed = Acquire { lock_delay_ms: 1_400, ..default_acquire(5) };
@@ -237,7 +241,7 @@ mod tests {
         with_denial(cancelled, 1_600, 1_610).assert_holds(C3);
     }
 
-    /// Seed 2751 of the simulation, 2026-12-17: the upgrade had been granted when its cancel came.
+    /// The upgrade had already been granted when its cancel arrived (found by simulation seed 2751).
     #[test]
     fn canceled_convert_with_unknown_outcome_justifies_denial() {
         let convert = Acquire { wait_ms: Some(1_000), replaces: Some(1), ..default_acquire(5) };

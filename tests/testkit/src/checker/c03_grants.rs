@@ -1,5 +1,5 @@
-//! C3: grants are linearizable: of two grants of one lock, the one with the greater token cannot have been answered
-//! before the other one was asked for.
+//! C3: grants are linearizable. For two grants of the same lock, the one with the higher token cannot complete before
+//! the other is requested.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         locks.entry(&acquire.lock).or_default().push((token, acquire));
     }
     for (lock, grants) in locks {
-        // From the greatest token down: the earliest completion among the greater ones.
+        // Iterate in descending token order, tracking the earliest completion among the higher tokens.
         let mut earliest: Option<(u64, &Record)> = None;
         for (token, acquire) in grants.into_iter().rev() {
             let violation =

@@ -1,6 +1,6 @@
-//! C4: never early: a lock whose lease was not given up is not granted again, to somebody who cannot hold it beside,
-//! before the first send of the last successful acquire, opening or renewal + ttl, + the lock-delay. Clients and nodes
-//! of a run read one clock, so there is no drift to allow for.
+//! C4: a lease never expires early. Unless the holder gives up the lock, no conflicting grant is made until the TTL
+//! plus the lock delay has passed since the last successful acquire, session open or renewal was first sent. Clients
+//! and nodes in a run share one clock, so no allowance is made for drift.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::report::{Invariant::C4, Report};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record};
 
-/// A promise: nobody who cannot hold beside it before this moment.
+/// A guarantee that no conflicting grant is made before `until`.
 #[derive(Clone, Copy)]
 struct LeaseGuarantee<'a> {
     token: u64,
@@ -21,12 +21,12 @@ struct LeaseGuarantee<'a> {
     source: &'a Record,
 }
 
-/// A grant that a client heard of.
+/// A grant that a client received.
 #[derive(Clone, Copy)]
 struct ObservedGrant<'a> {
     token: u64,
     acquire: &'a Acquire,
-    /// It was granted by then.
+    /// Upper bound on the time of the grant.
     granted_by: Moment,
 }
 
@@ -51,17 +51,17 @@ fn observed_grant<'a>(token: u64, token_history: &TokenHistory<'a>) -> Option<(&
     Some((record, ObservedGrant { token, acquire, granted_by: record.completed_at.unwrap_or_default() }))
 }
 
-/// Its holder held the lock alone before: others cannot mind.
+/// Returns whether the acquire is a downgrade, which cannot conflict because its holder already had the lock
+/// exclusively.
 fn is_downgrade(acquire: &Acquire) -> bool {
     acquire.replaces.is_some() && acquire.mode == Mode::Shared
 }
 
-/// The promises of one lock.
 #[derive(Default)]
 struct LockGuarantees<'a> {
-    /// The strongest one of each mode.
+    /// The guarantee that ends last, per mode.
     longest: BTreeMap<Mode, LeaseGuarantee<'a>>,
-    /// All of permits, by their end.
+    /// All guarantees in permits mode, ordered by end time.
     permit_guarantees: BTreeMap<(Moment, u64), LeaseGuarantee<'a>>,
 }
 
@@ -78,14 +78,14 @@ impl<'a> LockGuarantees<'a> {
 
     fn check(&self, lock: &str, next: ObservedGrant<'_>, report: &mut Report) {
         let others = self.longest.values().filter(|guarantee| {
-            // Of one's own grant that is converted the promise is kept by the new one.
+            // A conversion does not conflict with the grant it replaces: the new grant inherits that guarantee.
             !are_compatible(guarantee.mode, next.acquire.mode) && next.acquire.replaces != Some(guarantee.token)
         });
         if let Some(guarantee) = others.max_by_key(|guarantee| guarantee.until) {
             report.check(C4, next.granted_by >= guarantee.until, || describe_early_grant(lock, next, guarantee));
         }
         let Mode::Permits { permits, limit } = next.acquire.mode else { return };
-        // Whoever is promised a time after this grant was answered, holds while it is made.
+        // Any grant whose guarantee outlasts this grant's response was still held when this grant was made.
         let held = self.permit_guarantees.range((next.granted_by, u64::MAX)..).map(|(_, guarantee)| guarantee);
         let taken = held.clone().map(|guarantee| permits_of(guarantee.mode)).sum::<u64>() + u64::from(permits);
         report.check(C4, taken <= limit.into(), || {
@@ -123,7 +123,8 @@ fn describe_early_grant(lock: &str, next: ObservedGrant<'_>, guarantee: &LeaseGu
     )
 }
 
-/// The last moment for which a token was promised; None where it was given up by then, or nothing is known.
+/// Returns how long a grant was guaranteed. Returns `None` if the grant was given up before then, or if the guarantee
+/// is unknown.
 fn guarantee_of<'a>(
     facts: &Facts<'a>,
     record: &'a Record,
@@ -136,23 +137,23 @@ fn guarantee_of<'a>(
     if ended_by_command && facts.ending_calls(token_history).any(|record| record.invoked_at <= until) {
         return None;
     }
-    // Nobody gave it up, so its lease had to run out, and the delay to pass.
+    // If no command ended the grant, the lease had to expire and then the lock delay had to pass.
     let delay_ms =
         if facts.replay.is_some() && !ended_by_command { effective_lock_delay_ms(facts, grant.acquire) } else { 0 };
     Some(LeaseGuarantee { token: grant.token, until: until.plus_ms(delay_ms), mode: grant.acquire.mode, source })
 }
 
-/// The lock-delay of a grant: a convert keeps that of the grant it replaced, where that is known.
+/// Returns the lock delay of a grant. A conversion inherits the delay of the grant it replaced, if that is known.
 fn effective_lock_delay_ms(facts: &Facts<'_>, acquire: &Acquire) -> u64 {
     let Some(replaced) = acquire.replaces else { return acquire.lock_delay_ms };
     let before = facts.tokens.get(&replaced).and_then(|token_history| token_history.acquire()?.as_grant());
     before.map_or(0, |(before, ..)| if before.replaces.is_some() { 0 } else { before.lock_delay_ms })
 }
 
-/// No client may be sure to hold a lock when a later grant that cannot be beside it has been answered already, unless
-/// somebody ended its grant by force: the holder hears of that later.
+/// Checks that no client assumes it holds a lock after a later conflicting grant has completed. Force-released grants
+/// are exempt, because the holder is only notified later.
 fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
-    // From the greatest token down, by lock and mode: the earliest completions of later grants.
+    // Iterate in descending token order, tracking the earliest completions of later grants per lock and mode.
     let mut earliest: BTreeMap<&str, BTreeMap<Mode, Vec<ObservedGrant<'_>>>> = BTreeMap::new();
     for (token, token_history) in facts.tokens.iter().rev() {
         let own = observed_grant(*token, token_history);
@@ -180,7 +181,7 @@ fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
             });
         }
         let Some((record, grant)) = own.filter(|(record, _)| record.completed_at.is_some()) else { continue };
-        // Two are enough: one of them may be the convert of the very grant that somebody believes in.
+        // Keep the earliest two, because one of them may be a conversion of the grant being checked.
         let later = earliest.entry(&record.lock).or_default().entry(grant.acquire.mode).or_default();
         later.push(grant);
         later.sort_by_key(|later| later.granted_by);
@@ -188,8 +189,9 @@ fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// When somebody set out to end a grant by force. A holder that was never told what became of its convert may hold
-/// under a token that nobody was told of, and lose that one.
+/// Returns when the first force-release of a grant was invoked. If the holder never received the outcome of a
+/// conversion, it may hold the lock under a token that no client received, so a force-release of such a token counts
+/// too.
 fn force_release_time(facts: &Facts<'_>, token: u64, token_history: &TokenHistory<'_>) -> Option<Moment> {
     let is_force_release = |record: &&&Record| matches!(record.call, Call::ForceRelease(_));
     let own = token_history.release_calls.iter().filter(is_force_release);
@@ -330,7 +332,7 @@ mod tests {
         let fixture = || Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, convert(), Response::Unknown);
         let lost = fixture().force_released("a", 2, 30, 40).granted("a", 3, 35, 45);
         lost.assumed_held("a", 1, 50).assumed_held("a", 1, 29).assert_holds(C4);
-        // What another one was told of is no successor.
+        // A token that another client received cannot be the result of the conversion.
         let another = fixture().granted("a", 3, 25, 35).force_released("a", 3, 40, 45).assumed_held("a", 1, 50);
         another.assert_violated(C4, &["sure to hold it under token 1", "token 3"]);
     }

@@ -1,5 +1,5 @@
-//! C5: not late: when a lease or a session runs out with somebody waiting, the next one has the lock within
-//! ttl × (1 + 2 drift) + the outages + one tick per leader change, and what a busy machine adds.
+//! C5: a lease never expires late. When a lease or session expires, the next waiter is granted the lock within TTL ×
+//! (1 + 2 × drift), plus outages, one tick per leader change, and slack for a busy machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,7 +32,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             )
         });
     }
-    // Whoever asks late gets it soon, however late it ran out. So the entry that ended it is dated, too.
+    // A waiter that arrives late is granted the lock quickly no matter how late the lease expired, so also check when
+    // the entry that expired it was applied.
     let apply_times = EarliestApplyTimes::from_facts(facts);
     for expired in replay.grants.values() {
         let Some(end) = expired.end.filter(|end| end.reason == LossReason::Expired) else { continue };
@@ -50,15 +51,15 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// When leases have to be over.
+/// Computes the times by which leases must have expired.
 struct ExpiryDeadlines<'a> {
     facts: &'a Facts<'a>,
     outages: Outages<'a>,
-    /// By the lease.
+    /// Cached results of `latest_lease_end`, by lease id.
     lease_ends: BTreeMap<&'a str, Option<Moment>>,
 }
 
-/// When a lease has to be over.
+/// The time by which a lease must have expired, and the values that it was computed from.
 struct ExpiryDeadline {
     lease_end: Moment,
     deadline: Moment,
@@ -67,8 +68,8 @@ struct ExpiryDeadline {
 }
 
 impl<'a> ExpiryDeadlines<'a> {
-    /// Of a grant that ran out in the entry `index`, which was there at `seen`; not before `asked`. None where that is
-    /// not known.
+    /// Returns the deadline for a grant that expired in the entry at `index`, observed at `applied_at`. The deadline is
+    /// never before `requested_at`. Returns `None` if it cannot be determined.
     fn deadline_for(
         &mut self,
         expired: &ReplayedGrant,
@@ -99,7 +100,7 @@ impl ExpiryDeadline {
     }
 }
 
-/// The last moment at which the lease can have run out; None when that is not known.
+/// Returns the latest time at which the lease can have expired, or `None` if that is unknown.
 fn latest_lease_end(facts: &Facts<'_>, lease: &str) -> Option<Moment> {
     let with_drift = |ttl_ms: u64| ttl_ms + (ttl_ms * 2 * facts.bounds.drift_max_ppm).div_ceil(1_000_000);
     let mut latest = None;
@@ -131,7 +132,7 @@ mod tests {
     use super::C5;
     use crate::history::Acquire;
 
-    /// Token 1 is granted at 10 and not renewed, token 2 waits and is granted by the expiry.
+    /// Token 1 is granted at 10 ms and never renewed. The waiter is granted token 2 when the lease expires.
     fn expiry_with_waiter() -> Fixture {
         let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
         fixture.acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020)).tick(1_011).finish_node_log(1)
@@ -160,7 +161,7 @@ mod tests {
         fixture.assert_violated(C5, &["C5", "default/a", "token 1", "over by 1.017000 s", "token 2", "8.000000 s"]);
     }
 
-    /// Log time stood still, and those who waited gave up one after the other.
+    /// Log time stalled, and the earlier waiters gave up one after another.
     #[test]
     fn late_expiry_is_detected_even_if_last_waiter_is_granted_promptly() {
         let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));

@@ -1,4 +1,4 @@
-//! C6: nothing acknowledged is lost: what a client was told is in the final log.
+//! C6: no acknowledged operation is lost. Every result that a client received is in the final log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +16,14 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     for record in facts.records {
         let Some(complete) = record.completed_at else { continue };
         let found = match (&record.call, &record.response) {
-            // Each one that was answered is there, not just one of them.
+            // The log must contain at least as many renewals as were acknowledged, not just one.
             (Call::Renew(renew), Response::Renewed { .. }) => parse_lease_id(&renew.lease).map(|lease| {
                 let acknowledged: &mut usize = renewed.entry(lease).or_default();
                 *acknowledged += 1;
                 let renewals = log.renewals.get(&lease).into_iter().flatten();
                 renewals.filter(|(_, renewed)| matches!(renewed, RenewOutcome::Alive { .. })).count() >= *acknowledged
             }),
-            // Nobody would know of the grant.
+            // A denied request must not have been granted: no client would be aware of the grant.
             (
                 Call::Acquire(Acquire { request: Some(request), .. }),
                 Response::Held | Response::WaitEnded | Response::Deadlock,
@@ -35,7 +35,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// Whether the log says what the client was told; None where there is nothing to look for.
+/// Returns whether the log confirms the response that the client received, or `None` if there is nothing to confirm.
 fn log_confirms(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -> Option<bool> {
     match (&record.call, &record.response) {
         (Call::Acquire(acquire), Response::Granted { token, .. }) => log_contains_grant(facts, log, acquire, *token),
@@ -55,7 +55,7 @@ fn log_confirms(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -> Optio
     }
 }
 
-/// Requests that were granted something, and did not give it up themselves.
+/// Returns the requests that have a grant that was not canceled.
 fn granted_requests(replay: &Replay) -> BTreeSet<RequestId> {
     let is_uncanceled = |grant: &&ReplayedGrant| grant.end.is_none_or(|end| end.reason != LossReason::Cancelled);
     replay.grants.values().filter(is_uncanceled).map(|grant| grant.request).collect()
@@ -66,7 +66,7 @@ fn is_released_once(log: &LogFacts<'_>, token: u64, forced: bool) -> bool {
     releases.filter(|release| release.released.released && release.forced == forced).count() == 1
 }
 
-/// Whether the log has the grant; None when the call has no request id to look for.
+/// Returns whether the log contains the grant, or `None` if the request cannot be looked up.
 fn log_contains_grant(facts: &Facts<'_>, log: &LogFacts<'_>, acquire: &Acquire, token: u64) -> Option<bool> {
     let request = acquire.request?;
     if let Some(replay) = &facts.replay {

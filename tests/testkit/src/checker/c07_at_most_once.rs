@@ -1,5 +1,6 @@
-//! C7: one effect per request id: through whatever node and however often it was sent, it made at most one grant of
-//! each of its locks, except that a later attempt may be granted after a cancel undid the earlier one.
+//! C7: a request id takes effect at most once. However often it is sent, and through whichever nodes, it results in at
+//! most one grant of each of its locks. The exception is that a later attempt may be granted after a cancel undid the
+//! earlier grant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,6 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// Grants of a request that a cancel undid.
 fn count_canceled_grants(facts: &Facts<'_>, request: RequestId, tokens: &BTreeSet<u64>) -> usize {
     if let Some(replay) = &facts.replay {
         let grants = tokens.iter().filter_map(|token| replay.grant(*token));

@@ -1,6 +1,6 @@
-//! C8: grants follow the queue: at one lock, of two requests that cannot be granted together the one that came first,
-//! by queueing or by being granted at once, has the smaller token; and a wait that had ended is never granted. An
-//! upgrade goes ahead of the queue, so converts have no place in it.
+//! C8: grants are made in queue order. Of two conflicting requests for a lock, the one that was queued or immediately
+//! granted first has the lower token. A wait that has ended is never granted. Conversions are not checked, because an
+//! upgrade bypasses the queue.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,18 @@ use leasehold_state_machine::{Acquire, CancelOutcome, LeaseRequest, Mode, Outcom
 use super::facts::{AppliedCommand, Facts, LogFacts, qualified_lock_name};
 use super::report::{Invariant::C8, Report};
 
-/// Clients that send one attempt through two nodes do so within this time.
+/// A client that sends the same attempt through two nodes does so within this window.
 const DUPLICATE_SEND_WINDOW_MS: u64 = 5_000;
 
-/// A place in a lock's queue, or a grant at once.
+/// The point at which a request joined a lock's queue or was granted immediately.
 struct Arrival<'a> {
     command: AppliedCommand<'a>,
-    /// The wait's end as last armed; None: granted at once.
+    /// The most recent wait deadline, or `None` if the request was granted immediately.
     deadline: Option<u64>,
     mode: Mode,
 }
 
-/// One grant, and the place that it came from.
+/// A grant and the arrival of its request.
 struct OrderedGrant<'a> {
     lock: String,
     request: RequestId,
@@ -44,8 +44,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// Tokens by request and lock, by the answers in the log and to the clients. Requests with several grants of one lock
-/// are C7's.
+/// Returns the token of each request and lock, from both logged outcomes and client responses. Requests with several
+/// grants of one lock are covered by C7.
 fn tokens_by_request(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<(RequestId, String), u64> {
     let logged = log.logged_grants().map(|grant| ((grant.request, grant.lock), grant.token));
     let observed = facts.tokens.iter().flat_map(|(token, observed)| {
@@ -58,7 +58,7 @@ fn tokens_by_request(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<(Request
     logged.chain(observed).collect()
 }
 
-/// Log time at grants, by token, where it is known: what came later cannot have been granted earlier.
+/// Returns the log time of each grant for which it is known, by token. A higher token cannot have been granted earlier.
 fn grant_log_times(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, u64> {
     match &facts.replay {
         Some(replay) => replay.grants.values().map(|grant| (grant.token, grant.log_time)).collect(),
@@ -71,7 +71,7 @@ fn grant_log_times(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, u64> 
 
 fn check_order(mut grants: Vec<OrderedGrant<'_>>, report: &mut Report) {
     grants.sort_by_key(|grant| grant.arrival.command.log_position());
-    // The greatest token of those that came before, by mode: there are few modes.
+    // The highest token among earlier arrivals, per mode. There are only a few modes.
     let mut greatest: BTreeMap<Mode, &OrderedGrant<'_>> = BTreeMap::new();
     for next in &grants {
         let before =
@@ -98,7 +98,7 @@ fn check_order(mut grants: Vec<OrderedGrant<'_>>, report: &mut Report) {
     }
 }
 
-/// None: it has none, or this log does not tell.
+/// Returns the arrival of a request, or `None` if it has none or the log does not show it.
 fn arrival_of<'a>(
     facts: &Facts<'_>,
     log: &LogFacts<'a>,
@@ -108,8 +108,7 @@ fn arrival_of<'a>(
 ) -> Option<Arrival<'a>> {
     let mut arrival: Option<Arrival<'a>> = None;
     let sends = log.acquires.get(&request)?;
-    // An earlier attempt, or the same one that was sent through two nodes, may have taken its place in what was purged
-    // from this log.
+    // An earlier attempt, or a duplicate sent through another node, may have been queued in the purged part of the log.
     let may_be_repeated = |(acquire, applied): &(&Acquire, AppliedCommand<'_>)| {
         acquire.attempt > 1 || applied.entry.now < log.outcomes_known_since + DUPLICATE_SEND_WINDOW_MS
     };
@@ -127,7 +126,8 @@ fn arrival_of<'a>(
         }
         match applied.outcome {
             Outcome::Queued(queued) => {
-                // A later attempt keeps the place of a wait that still lives, and was not cancelled in between.
+                // A later attempt keeps the queue position if the wait has neither expired nor been canceled in
+                // between.
                 let kept = arrival.take().filter(|arrival| {
                     arrival.deadline.is_some_and(|last| applied.entry.now <= last)
                         && !left_queue_between(facts, log, request, arrival, applied)
@@ -136,8 +136,8 @@ fn arrival_of<'a>(
                 arrival = Some(Arrival { command, deadline: Some(queued.deadline.0), mode });
             }
             Outcome::Granted(granted) if granted.grants.iter().any(|grant| grant.token.0 == token) => {
-                // One whose wait ended or was cancelled, and that asks anew and is granted at once, has not come from
-                // its old place. An answer that is repeated says nothing of when the wait ended.
+                // A request that is retried and granted immediately after its wait expired or was canceled counts as a
+                // new arrival. A response that only repeats an earlier grant does not show when the wait ended.
                 let wait_expired = arrival
                     .as_ref()
                     .is_some_and(|arrival| arrival.deadline.is_some_and(|last| last < applied.entry.now));
@@ -155,12 +155,14 @@ fn arrival_of<'a>(
     arrival
 }
 
-/// Whether a grant was made by this very command, not before it. None: this log does not tell.
+/// Returns whether this command made the grant, as opposed to repeating an earlier one. Returns `None` if the log does
+/// not show that.
 fn is_granted_by(facts: &Facts<'_>, token: u64, applied: &AppliedCommand<'_>) -> Option<bool> {
     Some(facts.replay.as_ref()?.grant(token)?.index == applied.entry.index)
 }
 
-/// Whether a request gave up its place, or lost it. That it was lost with the right to the lock only the model can tell.
+/// Returns whether a request left the queue between its arrival and `until`. The logged outcomes show only cancels.
+/// Other causes, such as revoked access, are visible only in the replay.
 fn left_queue_between(
     facts: &Facts<'_>,
     log: &LogFacts<'_>,
@@ -189,7 +191,7 @@ fn check_wait_was_active(
 ) {
     let OrderedGrant { lock, request, token, arrival } = grant;
     let Some(deadline) = arrival.deadline else { return };
-    // Its own grant where that is known, or the last one before it.
+    // Use this grant's log time if it is known, and otherwise that of the closest earlier grant.
     let before = granted_at.range(..=token).next_back();
     report.check(C8, before.is_none_or(|(_, now)| *now <= deadline), || {
         let (other, now) = before.unwrap_or((token, &0));
@@ -219,7 +221,7 @@ mod tests {
     use super::C8;
     use crate::dump::DumpEntry;
 
-    /// Token 1 holds, requests 2 and 3 queue in this order.
+    /// Token 1 holds the lock, and requests 2 and 3 are queued in that order.
     fn holder_with_two_waiters() -> Fixture {
         let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
         fixture.acquire(20, "a", 2, Some(500), queued_outcome(0, 520)).acquire(
@@ -252,15 +254,15 @@ mod tests {
                 .granted_after_wait("a", 2, 0, 9_060)
                 .with_last_token(3)
         };
-        // Request 3 was the first in the queue, but only its third attempt is left of it.
+        // Request 3 was first in the queue, but only its third attempt remains in the log.
         let first = || later(700, 20, 9, 1, 5_020);
         fixture_with([first(), later(701, 9_000, 2, 1, 14_000), later(702, 9_001, 3, 3, 14_001)]).assert_holds(C8);
-        // Or it was sent twice, and only the second one is left.
+        // Alternatively, it was sent twice and only the duplicate remains.
         fixture_with([later(700, 20, 3, 1, 14_020), later(701, 9_000, 2, 1, 14_000), later(702, 9_001, 3, 1, 14_001)])
             .assert_holds(C8);
         let late = fixture_with([first(), later(701, 9_000, 2, 1, 14_000), later(702, 9_001, 3, 1, 14_001)]);
         late.assert_violated(C8, &["C8", &request_id(2).to_string(), "token 3", &request_id(3).to_string(), "token 2"]);
-        // In a log that is whole it came later.
+        // With a complete log, the later arrival is certain.
         let whole = holder_with_two_waiters()
             .entry(35, acquire_op("a", 4, 3, Some(5_000)), queued_outcome(2, 5_035))
             .finish_node_log(1);
@@ -301,7 +303,7 @@ mod tests {
 
     #[test]
     fn retry_after_wait_timeout_gets_new_queue_position() {
-        // Under a session: its grants do not say whether they came of a wait.
+        // Use a session, because its grants do not indicate whether they followed a wait.
         let session_acquire = |attempt, wait| {
             acquire_op_with("a", 2, attempt, Some(wait), |acquire| {
                 acquire.lease = LeaseRequest::Session { session: session_id() }
@@ -337,7 +339,7 @@ mod tests {
     fn reader_barging_past_queued_writer_is_detected() {
         let shared =
             |counter, wait| acquire_op_with("a", counter, 1, wait, |acquire| acquire.locks[0].mode = Mode::Shared);
-        // A writer queues, a reader comes at once: it would starve the writer.
+        // A writer is queued and a reader is granted immediately, which could starve the writer.
         let held = |token: u64| granted_outcome_with("a", token, Mode::Shared, LeaseId(token.into()), 1_000);
         let fixture = Fixture::default().bootstrapped().entry(10, shared(1, None), held(1));
         let fixture =

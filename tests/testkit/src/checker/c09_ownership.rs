@@ -1,5 +1,6 @@
-//! C9: only the holder releases or renews: a token releases its own lock, once, while its lease lives; a lease that has
-//! ended is not renewed back to life; and nobody's grant ends without its client or a command that may end it.
+//! C9: only the holder can release or renew. A token releases only its own lock, only once, and only while its lease is
+//! alive. An ended lease cannot be revived by a renewal. A grant ends only by expiry or by a command that a client sent
+//! to end it.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,11 @@ use super::report::{Invariant::C9, Report};
 use crate::clock::Moment;
 use crate::history::Call;
 
-/// What is known of a token from the answers that named it.
+/// The details of a token, taken from the responses that granted it.
 struct TokenGrant {
     lock: String,
     lease: LeaseId,
-    /// It is all that its lease was made for, so the lease ends with it.
+    /// Whether the lease exists only for this grant, and therefore ends with it.
     has_own_lease: bool,
 }
 
@@ -51,9 +52,9 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// A grant that its client was told of ends by its lease's time, or by what somebody sent for it before it ended: its
-/// release by a release, its cancel by a cancel, and so on. What came later, or asked for something else, is no excuse
-/// for a node that, say, cancels on its own.
+/// Checks that every grant that a client received ended either by expiry or by a matching call invoked before the end:
+/// a release for `Released`, a cancel for `Cancelled`, and so on. A later or different call does not count, so that a
+/// node that cancels a grant on its own is detected.
 fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
     let apply_times = Dated::from_facts(facts);
@@ -77,7 +78,7 @@ fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// How a grant ends that this call ends.
+/// Returns the loss reason of a grant that is ended by this call.
 fn loss_reason_of(call: &Call) -> LossReason {
     match call {
         Call::Release(_) => LossReason::Released,
@@ -85,7 +86,7 @@ fn loss_reason_of(call: &Call) -> LossReason {
         Call::Cancel(_) => LossReason::Cancelled,
         Call::CloseLease(_) => LossReason::LeaseClosed,
         Call::Acquire(_) => LossReason::Converted,
-        // These end none.
+        // These calls never end a grant.
         Call::OpenSession(_)
         | Call::Renew(_)
         | Call::SetValue { .. }
@@ -108,7 +109,7 @@ fn grants_by_token(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, Token
         let has_own_lease = matches!(grant.acquire.lease, LeaseRequest::Own { .. }) && grant.acquire.locks.len() == 1;
         tokens.entry(grant.token).or_insert(TokenGrant { lock: grant.lock, lease: grant.lease, has_own_lease });
     }
-    // What was converted has passed its lease on.
+    // A converted grant passes its lease on to the new grant.
     for converted in log.logged_grants().filter_map(|grant| match grant.acquire.lease {
         LeaseRequest::Convert { token } => Some(token.0),
         LeaseRequest::Own { .. } | LeaseRequest::Session { .. } | LeaseRequest::Hold { .. } => None,
@@ -120,7 +121,8 @@ fn grants_by_token(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, Token
     tokens
 }
 
-/// Every answer that says until when a lease lives, in log order: its place, and the latest end that was told so far.
+/// Every command whose outcome reported a lease's deadline, in log order, each with the latest deadline reported so
+/// far.
 type LeaseDeadlines<'a> = Vec<(AppliedCommand<'a>, u64)>;
 
 fn deadlines_by_lease<'a>(log: &LogFacts<'a>) -> BTreeMap<LeaseId, LeaseDeadlines<'a>> {
@@ -237,8 +239,8 @@ mod tests {
         fixture.assert_violated(C9, &["default/a", "token 1", "Cancelled", "no client ever sent"]);
     }
 
-    /// Its client sent the request through two nodes, took the first answer and dropped the other call, whose node
-    /// cancelled: the release that follows found nothing.
+    /// The client sent the request through two nodes, used the first response and dropped the other call. That call's
+    /// node then canceled the grant, so the client's release found nothing to release.
     #[test]
     fn later_release_does_not_justify_cancel() {
         let log = || held_lock().entry(20, cancel_op(1), Outcome::Cancelled(CancelOutcome::UndidGrant));

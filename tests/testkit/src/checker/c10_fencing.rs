@@ -1,32 +1,32 @@
-//! C10: a resource that refuses tokens below the greatest that it has seen, in reads as in writes, loses no update. A
-//! lock alone cannot promise that: its holder may be paused past the end of its lease, and wake up in the middle of a
-//! write.
+//! C10: a fenced resource loses no updates. Such a resource rejects both reads and writes with a token lower than the
+//! highest it has seen. A lock alone cannot guarantee this, because its holder may be paused past the end of its lease
+//! and then resume in the middle of a write.
 
 use std::collections::BTreeSet;
 
 use super::report::{Invariant::C10, Report};
 
-/// One read or write at a resource, in the order in which they came to it.
+/// A read or write of a resource. Accesses are recorded in arrival order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// What was there was looked at, to be changed.
+    /// The read of a read-modify-write cycle.
     Read {
-        /// Under this token.
+        /// The reader's fencing token.
         token: u64,
     },
-    /// A version was replaced.
+    /// An attempt to replace the current version.
     Write {
-        /// Under this token.
+        /// The writer's fencing token.
         token: u64,
-        /// The version that its writer had read.
+        /// The version that the writer had read.
         read_version: u64,
-        /// Whether the resource took it.
+        /// Whether the resource accepted the write.
         accepted: bool,
     },
 }
 
-/// A resource that somebody else keeps and that clients change under a lock: what they read, they write back changed.
-/// Each write that is taken makes a new version. Keeps the guard, or not, and remembers what happened to it.
+/// An external resource that clients update under a lock with read-modify-write cycles. Each accepted write creates a
+/// new version. The resource optionally enforces fencing tokens, and records its accesses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resource {
     fenced: bool,
@@ -36,19 +36,19 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// One that refuses tokens below the greatest that it has seen.
+    /// Creates a resource that rejects tokens lower than the highest it has seen.
     #[must_use]
     pub fn fenced() -> Self {
         Self { fenced: true, ..Self::default() }
     }
 
-    /// One that takes everything.
+    /// Creates a resource that accepts every token.
     #[must_use]
     pub fn unfenced() -> Self {
         Self::default()
     }
 
-    /// The version that is there; None when the token is refused.
+    /// Returns the current version, or `None` if the token is rejected.
     pub fn read(&mut self, token: u64) -> Option<u64> {
         if !self.admit(token) {
             return None;
@@ -57,7 +57,7 @@ impl Resource {
         Some(self.version)
     }
 
-    /// Writes back what was made of version `read`. Whether it was taken.
+    /// Writes an update based on `read_version`. Returns whether the write was accepted.
     pub fn write(&mut self, token: u64, read_version: u64) -> bool {
         let accepted = self.admit(token);
         self.accesses.push(Access::Write { token, read_version, accepted });
@@ -73,27 +73,27 @@ impl Resource {
         admitted
     }
 
-    /// Everything that happened to it.
+    /// Returns all recorded accesses, in order.
     #[must_use]
     pub fn accesses(&self) -> &[Access] {
         &self.accesses
     }
 
-    /// Writes that were taken.
+    /// Returns the number of accepted writes.
     #[must_use]
     pub fn accepted_writes(&self) -> usize {
         self.accesses.iter().filter(|access| matches!(access, Access::Write { accepted: true, .. })).count()
     }
 
-    /// Updates that were lost: versions that a write did away with whose writer had not read them.
+    /// Returns the number of versions that were overwritten by a writer that had not read them.
     #[must_use]
     pub fn lost_updates(&self) -> usize {
         find_lost_updates(&self.accesses).len()
     }
 }
 
-/// Writes that were taken, though they were made of an older version than the one that they replaced: their place among
-/// the accesses, what they had read, and what was there.
+/// Finds accepted writes that were based on an older version than the one they replaced. Returns the access index, the
+/// version read and the version replaced for each.
 fn find_lost_updates(accesses: &[Access]) -> Vec<(usize, u64, u64)> {
     let mut version = 0;
     let mut lost = Vec::new();
@@ -108,7 +108,8 @@ fn find_lost_updates(accesses: &[Access]) -> Vec<(usize, u64, u64)> {
     lost
 }
 
-/// Holds what happened to a guarded resource against C10. One without a guard is only counted: it may lose updates.
+/// Checks the accesses of a fenced resource against C10. An unfenced resource may lose updates, so its writes are only
+/// counted.
 pub fn check(name: &str, resource: &Resource, report: &mut Report) {
     if !resource.fenced {
         report.record_skipped(C10, resource.accepted_writes());
@@ -144,7 +145,7 @@ pub fn check(name: &str, resource: &Resource, report: &mut Report) {
 mod tests {
     use super::*;
 
-    /// A reads under token 1 and stalls; B does all of its change under token 2; A wakes up and writes.
+    /// A reads with token 1 and stalls. B reads and writes with token 2. Then A resumes and writes.
     fn run_stalled_writer(mut resource: Resource) -> (Resource, bool) {
         let read = resource.read(1).unwrap();
         let second = resource.read(2).unwrap();

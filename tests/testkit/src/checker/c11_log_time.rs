@@ -1,6 +1,6 @@
-//! C11: log time is monotonic, takes steps of at most `max_step`, moves only by its own leader's stamps, and is never
-//! ahead of real time: between two entries it advances by no more than the clients' clock does between the sending of
-//! the first one's request and the answer to the second one's.
+//! C11: log time is monotonic, advances by at most `max_step` per entry, is advanced only by stamps from the entry's
+//! own leader, and never runs ahead of real time. Between two entries, it advances no more than the client clock does
+//! from sending the first entry's request to receiving the second entry's response.
 
 use super::entry_times::{TimedEntry, timed_entries};
 use super::facts::Facts;
@@ -42,7 +42,7 @@ fn check_step(facts: &Facts<'_>, report: &mut Report, node: u64, last: &DumpEntr
 
 fn check_real_time(facts: &Facts<'_>, report: &mut Report) {
     let entries = timed_entries(facts);
-    // The least head start of log time over the clock among the entries so far.
+    // The smallest offset of log time from the client clock among the entries so far.
     let mut min_offset: Option<(i128, &TimedEntry)> = None;
     for entry in &entries {
         let log_ns = i128::from(entry.log_time) * 1_000_000;

@@ -1,4 +1,4 @@
-//! C12: reads are linearizable: a read reflects everything that had completed when it began.
+//! C12: reads are linearizable. A read reflects every operation that completed before it began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,14 @@ use super::report::{Invariant::C12, Report};
 use crate::clock::Moment;
 use crate::history::{Call, ObservedHolder, Record, Response};
 
-/// What must be visible to reads that begin later.
+/// The completed writes that every later read must reflect.
 #[derive(Default)]
 struct CompletedWrites<'a> {
-    /// Greatest log index of a completed write, over all locks.
+    /// Highest log index of a completed write to any lock.
     index: u64,
-    /// By lock and mode: the greatest token whose grant was answered.
+    /// Highest token of a completed grant, per lock and mode.
     granted: BTreeMap<&'a str, BTreeMap<Mode, u64>>,
-    /// Tokens whose release was answered, or the convert that replaced them.
+    /// Tokens that were ended by a completed release or conversion.
     released: BTreeSet<u64>,
 }
 

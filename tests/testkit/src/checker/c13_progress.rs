@@ -1,5 +1,5 @@
-//! C13: progress: with all faults removed, the cluster has one leader, all nodes have the same state, and locks are
-//! granted anew, within a bound.
+//! C13: progress. Within a time limit after all faults are removed, the cluster has a single leader, all nodes have the
+//! same state, and locks are granted again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,33 +7,33 @@ use std::time::Duration;
 use super::report::{Invariant::C13, Report};
 use crate::clock::Moment;
 
-/// One node at the end of a run.
+/// The state of one node at the end of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FinalNodeState {
-    /// The leader that it knows.
+    /// The leader according to this node.
     pub leader: Option<u64>,
-    /// Its last applied log index.
+    /// The last applied log index.
     pub applied: u64,
-    /// Its state hash there, where it was asked.
+    /// The state hash at that index, if it was queried.
     pub hash: Option<String>,
 }
 
-/// How a run ended, after the last fault.
+/// How the cluster recovered after the last fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
     /// When the last fault was removed.
     pub healed_at: Moment,
-    /// When all that is told here was so.
+    /// When the cluster reached the state described here.
     pub converged_at: Moment,
-    /// How long that may take.
+    /// The maximum time allowed for recovery.
     pub time_limit: Duration,
-    /// Grants that were asked for and answered in between.
+    /// Number of grants that were requested and completed during recovery.
     pub new_grants: u64,
-    /// All nodes that take part.
+    /// The final state of every participating node.
     pub nodes: BTreeMap<u64, FinalNodeState>,
 }
 
-/// Holds the end of a run against C13.
+/// Checks the end of a run against C13.
 pub fn check(recovery: &Recovery, report: &mut Report) {
     let elapsed = recovery.converged_at.since(recovery.healed_at);
     report.check(C13, elapsed <= recovery.time_limit, || {

@@ -1,8 +1,9 @@
-//! C14: whoever waits is told of the grant. Once a request is granted in the log, none of its calls goes on: those of
-//! the granted attempt are told of the grant, and those of earlier attempts that a later one counts.
+//! C14: waiters are notified of their grant. Once a request is granted in the log, all of its calls must return: those
+//! of the granted attempt with the grant, and those of earlier attempts with a notice that they were superseded.
 //!
-//! The log has no real time. An entry counts as applied once a client was answered what it did, or what a later one
-//! did. Which node a call waits on is not known, so faults excuse all calls for as long as they last.
+//! The log contains no real time, so an entry counts as applied once a client has received its outcome or that of a
+//! later entry. The history does not show which node a call is waiting on, so the duration of every fault is added to
+//! the allowed delay of all calls.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use super::replay::ReplayedGrant;
 use super::report::{Invariant::C14, Report};
 use crate::history::{Call, Response};
 
-/// How long a node that knows no leader holds a call (`leader-wait-max`). It may still be joining when all faults are
-/// over. An attempt that waits there cannot be told that a later one was granted through another node.
+/// How long a node without a leader holds a request (`leader-wait-max`). A node may still be joining after all faults
+/// have ended, and an attempt waiting there cannot be notified that a later attempt was granted through another node.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
@@ -29,7 +30,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let (applied, outages) = (LatestApplyTimes::from_facts(facts), Outages::from_faults(facts.faults));
     for record in facts.records {
         let (Call::Wait { request, attempt }, Some(ended_at)) = (&record.call, record.completed_at) else { continue };
-        // A call of a later attempt may wait for another grant, after a cancel.
+        // After a cancel, a later attempt may legitimately wait for another grant.
         let grants = granted.get(request).into_iter().flatten();
         let Some(grant) = grants.copied().find(|grant| grant.attempt >= *attempt) else { continue };
         let granted_by = applied.latest(grant.index).map(|applied| applied.max(record.invoked_at));
@@ -63,7 +64,7 @@ mod tests {
     use super::C14;
     use crate::history::{Call, Response};
 
-    /// Token 1 is released at 35 at the latest, and request 2, which waits since 18, has token 2 then.
+    /// Request 2 starts waiting at 18 ms. Token 1 is released by 35 ms, at which point request 2 is granted token 2.
     fn granted_to_waiter() -> Fixture {
         let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
         let log = log.acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020)).release(30, "a", 1, true);
@@ -102,7 +103,7 @@ mod tests {
         silent(2_600).assert_violated(C14, &["outages 1s"]);
     }
 
-    /// Its node is to say that a later attempt counts.
+    /// The node must notify the earlier attempt that it was superseded.
     #[test]
     fn only_attempts_after_granted_attempt_may_keep_waiting() {
         let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));

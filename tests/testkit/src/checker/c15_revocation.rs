@@ -1,6 +1,6 @@
-//! C15: a revoked caller is gone from one entry on. After the entry that ends a token, no command with it has an
-//! effect. After the entry that revokes a caller, nothing is granted to it that it waited for. Reads are not in the log:
-//! the simulation itself sees whether a node still serves them.
+//! C15: revocation takes effect at a single log entry. After the entry that invalidates an access token, no command
+//! with that token has any effect. After the entry that revokes a principal, none of its queued requests is granted.
+//! Reads are not logged, so the simulation checks separately whether a node still serves them.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use leasehold_state_machine::{ChangeAccess, Operation, Outcome, Principal, Reque
 use super::facts::{Facts, LogFacts};
 use super::report::{Invariant::C15, Report};
 
-/// Who has which tokens at one position of the log, and what has ended before.
+/// The access tokens of each principal at one log position, and the revocations up to that position.
 #[derive(Default)]
 struct AccessState {
     tokens: BTreeMap<String, Vec<TokenHash>>,
-    /// Log index of the entry that ended a token.
+    /// Log index at which each access token was invalidated.
     revoked_tokens: BTreeMap<TokenHash, u64>,
-    /// Who asked for what had to wait.
+    /// The principal of each queued request.
     waiters: BTreeMap<RequestId, String>,
-    /// Log index of the entry that revoked whoever asked for it.
+    /// Log index at which each queued request's principal was revoked.
     revoked_waits: BTreeMap<RequestId, u64>,
 }
 
@@ -56,7 +56,7 @@ impl AccessState {
                 self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
                 Vec::new()
             }
-            // Nodes repeat it when they start, also after it was revoked.
+            // Nodes resubmit this change on startup, even after the token was revoked.
             ChangeAccess::Configured { name, token, .. } => {
                 if !self.revoked_tokens.contains_key(token) {
                     self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
@@ -94,7 +94,8 @@ impl AccessState {
     }
 }
 
-/// Tokens ascend in the log. So a grant lies behind all those with smaller tokens.
+/// Checks that no queued request was granted after its principal was revoked. Fencing tokens increase along the log, so
+/// a grant comes after all grants with lower tokens.
 fn check_revoked_waits(
     facts: &Facts<'_>,
     log: &LogFacts<'_>,
@@ -138,7 +139,7 @@ mod tests {
         fixture.entry_by(Some(Principal::Secret), now, Operation::ChangeAccess(change), Outcome::AccessChanged)
     }
 
-    /// Request 2 is of a caller that waits for `a`, and that is revoked at index 5.
+    /// Request 2 waits for `a`, and its principal is revoked at index 5.
     fn log_with_revoked_waiter() -> Fixture {
         let (name, namespaces) = ("worker".to_owned(), vec!["*".to_owned()]);
         let grant = ChangeAccess::Grant { name: name.clone(), token: TOKEN, role: Role::Use, namespaces };

@@ -1,19 +1,18 @@
-//! Entries that the clients' clock dates: each was caused by one of their calls.
+//! Bounds the real time at which log entries were applied, using the client calls that produced them.
 
 use super::facts::Facts;
 use crate::clock::Moment;
 use crate::history::{Call, Response};
 
-/// An entry that one client call caused.
+/// A log entry with the times of the client call that produced it.
 pub(super) struct TimedEntry {
     pub(super) index: u64,
-    /// Log time.
     pub(super) log_time: u64,
     pub(super) sent_at: Moment,
     pub(super) completed_at: Moment,
 }
 
-/// In the order of the log.
+/// Returns the entries that can be matched to a client call, in log order.
 pub(super) fn timed_entries(facts: &Facts<'_>) -> Vec<TimedEntry> {
     let Some(log) = &facts.log else { return Vec::new() };
     let mut entries = Vec::new();
@@ -44,7 +43,7 @@ pub(super) fn timed_entries(facts: &Facts<'_>) -> Vec<TimedEntry> {
     entries
 }
 
-/// By which moment the entries had been applied.
+/// Upper bounds on when entries were applied.
 pub(super) struct LatestApplyTimes(Vec<(u64, Moment)>);
 
 impl LatestApplyTimes {
@@ -62,14 +61,14 @@ impl LatestApplyTimes {
         Self(applied)
     }
 
-    /// Not after the answer to the call that caused one behind it in the log.
+    /// Returns the earliest completion of a call that produced this entry or a later one.
     pub(super) fn latest(&self, index: u64) -> Option<Moment> {
         let position = self.0.partition_point(|(other, _)| *other < index);
         Some(self.0.get(position)?.1)
     }
 }
 
-/// From which moment on there can have been each entry.
+/// Lower bounds on when entries were applied.
 pub(super) struct EarliestApplyTimes(Vec<(u64, Moment)>);
 
 impl EarliestApplyTimes {
@@ -82,7 +81,7 @@ impl EarliestApplyTimes {
         Self(times.collect())
     }
 
-    /// Not before the call that caused one ahead of it in the log.
+    /// Returns the latest send time of a call that produced this entry or an earlier one.
     pub(super) fn earliest(&self, index: u64) -> Option<Moment> {
         let position = self.0.partition_point(|(other, _)| *other <= index);
         Some(self.0.get(position.checked_sub(1)?)?.1)

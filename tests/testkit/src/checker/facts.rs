@@ -1,4 +1,4 @@
-//! The evidence, sorted once for all checks.
+//! Indexes the checker's input once for use by all checks.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -14,44 +14,44 @@ use crate::clock::Moment;
 use crate::dump::{DumpEntry, NodeLog};
 use crate::history::{Call, FaultRecord, Record, Response};
 
-/// The evidence, sorted.
+/// The checker's input, with lookup indexes.
 pub(super) struct Facts<'a> {
     pub(super) nodes: &'a [NodeLog],
     pub(super) bounds: &'a TimingBounds,
     pub(super) faults: &'a [FaultRecord],
     pub(super) records: &'a [Record],
-    /// What the clients did with single tokens. A grant was heard of where it has an acquire.
+    /// Client calls by fencing token. A client received the grant if the token's history contains an acquire.
     pub(super) tokens: BTreeMap<u64, TokenHistory<'a>>,
-    /// What the clients did with leases and sessions.
+    /// Client calls by lease or session id.
     pub(super) leases: BTreeMap<&'a str, LeaseHistory<'a>>,
-    /// The log of the node that knows most of it.
+    /// The most complete log of any node.
     pub(super) log: Option<LogFacts<'a>>,
-    /// That log through the reference model, if it is whole and the model agrees with it.
+    /// The replay of that log through the reference model, if the log is complete and matches the model.
     pub(super) replay: Option<Replay>,
-    /// The same if the model does not agree.
+    /// The replay, if the log does not match the model.
     pub(super) mismatched_replay: Option<Replay>,
 }
 
-/// What the clients did with one token.
+/// The client calls that involve one fencing token.
 #[derive(Default)]
 pub(super) struct TokenHistory<'a> {
-    /// Acquires that were answered with it: more than one is a breach.
+    /// Acquires that returned this token. More than one request here is a violation.
     pub(super) acquires: Vec<&'a Record>,
-    /// Releases, forced ones and cancels, and converts that would replace it.
+    /// Releases, force-releases, cancels, and conversions that would replace the grant.
     pub(super) release_calls: Vec<&'a Record>,
-    /// Moments at which the client was sure to hold it.
+    /// Points at which the client assumed that it held the lock.
     pub(super) held_assumptions: Vec<&'a Record>,
 }
 
 impl<'a> TokenHistory<'a> {
-    /// The acquire that was answered with this token.
+    /// Returns the acquire that returned this token.
     pub(super) fn acquire(&self) -> Option<&'a Record> {
         self.acquires.first().copied()
     }
 
-    /// The first call that can have done what this release was told was done. One that nobody answered is asked for
-    /// again, and where a leader goes away meanwhile the second call is told of what the first one did, or another one
-    /// that forced it.
+    /// Returns the earliest call that may have performed the release that `release` reported. A call without a response
+    /// is retried, and if the leader changes in between, the retry reports the effect of the first call or of another
+    /// client's force-release.
     pub(super) fn earliest_possible_release(&self, release: &'a Record) -> &'a Record {
         let same = |other: &&&'a Record| {
             discriminant(&other.call) == discriminant(&release.call)
@@ -61,46 +61,45 @@ impl<'a> TokenHistory<'a> {
     }
 }
 
-/// What the clients did with one lease or session.
+/// The client calls that involve one lease or session.
 #[derive(Default)]
 pub(super) struct LeaseHistory<'a> {
-    /// Acquires that made it, or calls that opened it; then renewals. In any state.
+    /// The acquires or session opens that created the lease, and its renewals, whatever their outcome.
     pub(super) extensions: Vec<&'a Record>,
     pub(super) closes: Vec<&'a Record>,
-    /// The last moment for which it was promised, and by what.
+    /// The latest time until which the lease was guaranteed, and the call that established it.
     pub(super) guaranteed_until: Option<(Moment, &'a Record)>,
 }
 
-/// How long a lease lasts at least, from the send of a call that was answered so.
+/// Returns the minimum lifetime of the lease that this response guarantees, measured from when the call was sent.
 fn guaranteed_ttl_ms(record: &Record) -> Option<u64> {
     match (&record.call, &record.response) {
-        // A grant cannot come before its request, so its ttl counts from the send even where the answer dares not say
-        // so.
+        // A grant cannot precede its request, so the full TTL counts from the send even if the response reports less.
         (Call::Acquire(acquire), Response::Granted { .. }) => Some(acquire.ttl_ms),
-        // One that is sent again finds the session open, and makes it no longer.
+        // A retry finds the session already open and does not extend it.
         (Call::OpenSession(open), Response::Opened { left_ms }) => Some(open.ttl_ms.min(*left_ms)),
         (Call::Renew(renew), Response::Renewed { left_ms }) => Some(renew.ttl_ms.max(*left_ms)),
         _ => None,
     }
 }
 
-/// One command and what it came to.
+/// A logged command's position and outcome.
 #[derive(Clone, Copy)]
 pub(super) struct AppliedCommand<'a> {
     pub(super) entry: &'a DumpEntry,
-    /// Place of the command in its entry.
+    /// Position of the command within its entry.
     pub(super) ordinal: usize,
     pub(super) outcome: &'a Outcome,
 }
 
 impl AppliedCommand<'_> {
-    /// Place in the log: index, then ordinal.
+    /// Returns the entry index and the ordinal.
     pub(super) fn log_position(&self) -> (u64, usize) {
         (self.entry.index, self.ordinal)
     }
 }
 
-/// One token of a release.
+/// The release of a single token within a release command.
 #[derive(Clone, Copy)]
 pub(super) struct AppliedRelease<'a> {
     pub(super) applied: AppliedCommand<'a>,
@@ -110,20 +109,20 @@ pub(super) struct AppliedRelease<'a> {
     pub(super) forced: bool,
 }
 
-/// The commands of one log, by what they name.
+/// The commands of one log, indexed by request, token or lease.
 pub(super) struct LogFacts<'a> {
     pub(super) log: &'a NodeLog,
     pub(super) is_complete: bool,
-    /// Log time from which on the outcomes are known.
+    /// Log time of the first entry whose outcomes are known.
     pub(super) outcomes_known_since: u64,
     pub(super) acquires: BTreeMap<RequestId, Vec<(&'a Acquire, AppliedCommand<'a>)>>,
     pub(super) cancels: BTreeMap<RequestId, Vec<(Attempt, AppliedCommand<'a>)>>,
     pub(super) releases: BTreeMap<u64, Vec<AppliedRelease<'a>>>,
     pub(super) renewals: BTreeMap<LeaseId, Vec<(AppliedCommand<'a>, RenewOutcome)>>,
-    /// Time left of a session at the opening, or at a duplicate of it.
+    /// Each session open, including duplicates, with the remaining TTL that it reported.
     pub(super) session_opens: BTreeMap<LeaseId, Vec<(AppliedCommand<'a>, u64)>>,
     pub(super) closes: BTreeMap<LeaseId, Vec<AppliedCommand<'a>>>,
-    /// Versions that were set, by token.
+    /// `SetValue` commands by token.
     pub(super) value_sets: BTreeMap<u64, Vec<AppliedCommand<'a>>>,
 }
 
@@ -151,12 +150,12 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Whether the log leaves it open, or confirms, that a command ended the grant (and not its lease's time).
+    /// Returns false only if the replayed log shows that the grant expired or never ended.
     pub(super) fn may_have_ended_by_command(&self, token: u64) -> bool {
         self.replay.as_ref().and_then(|replay| replay.grant(token)).is_none_or(|grant| grant.ended_by_command())
     }
 
-    /// Calls that give up a grant, or try to, or end it by force.
+    /// Returns the calls that ended a grant or tried to, including force-releases.
     pub(super) fn ending_calls(&self, token_history: &TokenHistory<'a>) -> impl Iterator<Item = &'a Record> {
         let lease = token_history.acquire().and_then(|record| record.as_grant()).map(|(.., lease)| lease);
         let closes = lease.and_then(|lease| self.leases.get(lease)).map_or(&[][..], |lease| &lease.closes);
@@ -214,7 +213,7 @@ fn index_by_lease(records: &[Record]) -> BTreeMap<&str, LeaseHistory<'_>> {
                 leases.entry(lease).or_default().closes.push(record);
                 None
             }
-            // Under a session or a replaced grant's lease it keeps nothing alive.
+            // An acquire under a session, or a conversion, does not extend its lease.
             Call::Acquire(acquire) if acquire.session.is_none() && acquire.replaces.is_none() => {
                 record.as_grant().map(|(.., lease)| lease)
             }
@@ -297,9 +296,9 @@ impl<'a> LogFacts<'a> {
         }
     }
 
-    /// Of those the ones whose lease shows that they were made in this millisecond of log time. A repeated answer has
-    /// less left, unless somebody renewed the lease just before; of a grant under a session or of a convert nothing can
-    /// be told.
+    /// Returns the logged grants that still have their full TTL, which shows that they were made at the log time of
+    /// their entry. The response to a duplicate has less TTL left, unless the lease was just renewed. Session grants
+    /// and conversions are excluded, because their TTL does not show when they were made.
     pub(super) fn newly_issued_grants(&self) -> impl Iterator<Item = LoggedGrant<'a>> + '_ {
         self.logged_grants().filter(|grant| {
             let has_full_ttl = matches!(grant.acquire.lease, LeaseRequest::Own { ttl_ms } if ttl_ms == grant.left_ms);
@@ -310,7 +309,7 @@ impl<'a> LogFacts<'a> {
         })
     }
 
-    /// Grants that an acquire's own entry made or repeated.
+    /// Returns the grants that appear in the outcome of an acquire command, whether new or repeated.
     pub(super) fn logged_grants(&self) -> impl Iterator<Item = LoggedGrant<'a>> + '_ {
         self.acquires.iter().flat_map(|(request, sends)| {
             sends.iter().flat_map(|(acquire, applied)| match applied.outcome {
@@ -334,7 +333,7 @@ impl<'a> LogFacts<'a> {
     }
 }
 
-/// An acquire whose outcome was a grant: a new one, or the repeated answer of an older one.
+/// A grant in the outcome of an acquire command: either a new grant or an earlier one repeated for a duplicate request.
 pub(super) struct LoggedGrant<'a> {
     pub(super) request: RequestId,
     pub(super) acquire: &'a Acquire,
@@ -346,12 +345,10 @@ pub(super) struct LoggedGrant<'a> {
     pub(super) applied: AppliedCommand<'a>,
 }
 
-/// `namespace/name`.
 pub(super) fn qualified_lock_name(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
 }
 
-/// A lease id from its text.
 pub(super) fn parse_lease_id(text: &str) -> Option<LeaseId> {
     text.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Hand-made evidence for the tests of the checks.
+//! Builds histories and logs by hand for the checker's tests.
 
 use leasehold_state_machine::{
     Attempt, BootstrapCluster, CancelAcquire, CloseLease, CloseLeaseOutcome, ClusterId, Command, FencingToken,
@@ -12,30 +12,28 @@ use crate::clock::Moment;
 use crate::dump::{DumpEntry, DumpEntryKind, NodeLog};
 use crate::history::{self, Acquire, Call, FaultRecord, ObservedHolder, Record, Response};
 
-/// Client 7, counter `counter`.
+/// Returns a request id of client 7.
 pub(super) fn request_id(counter: u64) -> RequestId {
     RequestId { client: 7, counter }
 }
 
-/// Builds evidence, call by call and entry by entry. All times are in ms; the token serves as the request's counter,
-/// and the lease of token t has the same number.
+/// Builds checker input one call and one log entry at a time. All times are in ms. A grant's token is also used as its
+/// request counter and its lease id.
 #[derive(Clone, Default)]
 pub(super) struct Fixture {
     input: CheckerInput,
     entries: Vec<DumpEntry>,
 }
 
-/// A lease's text form.
 pub(super) fn lease_id_string(token: u64) -> String {
     LeaseId(token.into()).to_string()
 }
 
-/// A session's id.
 pub(super) fn session_id() -> LeaseId {
     LeaseId(1 << 64)
 }
 
-/// An acquire's call: one exclusive lock, a lease of 1,000 ms of its own, a try.
+/// Returns a try-lock of one exclusive lock with its own 1,000 ms lease.
 pub(super) fn default_acquire(counter: u64) -> Acquire {
     Acquire {
         request: Some(request_id(counter)),
@@ -71,12 +69,12 @@ impl Fixture {
         self
     }
 
-    /// A grant at once, with a ttl of 1,000 ms.
+    /// Adds an immediate grant with a TTL of 1,000 ms.
     pub(super) fn granted(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
         self.granted_with(lock, token, sent, completed, |_| {})
     }
 
-    /// The same for another kind of acquire.
+    /// Like `granted`, but lets `customize` modify the acquire.
     pub(super) fn granted_with(
         self,
         lock: &str,
@@ -93,7 +91,6 @@ impl Fixture {
         self.call(lock, sent, Some(completed), Call::Acquire(acquire), response)
     }
 
-    /// A grant after a wait.
     pub(super) fn granted_after_wait(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
         let acquire = Acquire { wait_ms: Some(30_000), ..default_acquire(token) };
         let response =
@@ -106,25 +103,24 @@ impl Fixture {
         self.call(lock, sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
     }
 
-    /// A session of 1,000 ms is opened.
+    /// Adds a call that opens a session with a TTL of 1,000 ms.
     pub(super) fn session_opened(self, sent: u64, completed: u64) -> Self {
         let open = history::OpenSession { session: session_id().to_string().into(), ttl_ms: 1_000 };
         self.call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms: 1_000 })
     }
 
-    /// The opening is sent again, and finds so much left.
+    /// Adds a retry of the session open that reports `left_ms` remaining.
     pub(super) fn session_open_retried(self, sent: u64, completed: u64, left_ms: u64) -> Self {
         let open = history::OpenSession { session: session_id().to_string().into(), ttl_ms: 1_000 };
         self.call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms })
     }
 
-    /// A keep-alive of that session.
     pub(super) fn session_renewed(self, sent: u64, completed: u64) -> Self {
         let renew = history::Renew { lease: session_id().to_string().into(), token: None, ttl_ms: 1_000 };
         self.call("", sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
     }
 
-    /// Gives the last grant another token.
+    /// Replaces the token of the last call, if that call was granted.
     pub(super) fn with_last_token(mut self, other: u64) -> Self {
         if let Some(Record { response: Response::Granted { token, .. }, .. }) = self.input.history.records.last_mut() {
             *token = other;
@@ -132,7 +128,7 @@ impl Fixture {
         self
     }
 
-    /// Gives the last call another request id.
+    /// Replaces the request id of the last call.
     pub(super) fn with_last_request(mut self, counter: u64) -> Self {
         if let Some(Record { call: Call::Acquire(acquire), .. }) = self.input.history.records.last_mut() {
             acquire.request = Some(request_id(counter));
@@ -164,12 +160,12 @@ impl Fixture {
         self
     }
 
-    /// One entry with one command. Its index is its place in the log, its log time `now`.
+    /// Appends a log entry with a single command at log time `now`.
     pub(super) fn entry(self, now: u64, operation: Operation, outcome: Outcome) -> Self {
         self.entry_by(None, now, operation, outcome)
     }
 
-    /// The same by a caller that has proved who it is.
+    /// Like `entry`, but with the principal that submitted the command.
     pub(super) fn entry_by(self, by: Option<Principal>, now: u64, operation: Operation, outcome: Outcome) -> Self {
         let index = self.entries.len() as u64 + 1;
         let commands = vec![Command { principal: by.map(|by| by.to_text()), not_after: None, operation }];
@@ -181,14 +177,14 @@ impl Fixture {
         self
     }
 
-    /// The founding entry: tokens and leases begin at 1.
+    /// Appends the bootstrap entry. Tokens and lease ids start at 1.
     pub(super) fn bootstrapped(self) -> Self {
         let limits = Limits::default();
         let found = BootstrapCluster { cluster: ClusterId(1), counter_start: 1, limits, level: LEVEL_MAX };
         self.entry(0, Operation::Found(found), Outcome::Founded)
     }
 
-    /// An acquire's entry. `wait`: how long it waits.
+    /// Appends an acquire entry. `wait` is the wait time in ms, or `None` for a try-lock.
     pub(super) fn acquire(self, now: u64, lock: &str, counter: u64, wait: Option<u64>, outcome: Outcome) -> Self {
         self.entry(now, acquire_op(lock, counter, 1, wait), outcome)
     }
@@ -232,7 +228,7 @@ impl Fixture {
         self.renew_lease(now, LeaseId(token.into()))
     }
 
-    /// A renewal that found the lease alive.
+    /// Appends a successful renewal.
     pub(super) fn renew_lease(self, now: u64, lease: LeaseId) -> Self {
         let leases = vec![RenewLease { lease, ttl_ms: None, exact: None }];
         let renew = Renew { leases, all_or_nothing: false };
@@ -244,34 +240,35 @@ impl Fixture {
         self.entry(now, Operation::Tick, Outcome::Done)
     }
 
-    /// The entries so far are the log of this node; the next call begins another one's.
+    /// Assigns the entries so far to `node`. Further entries start a new log.
     pub(super) fn finish_node_log(mut self, node: u64) -> Self {
         let entries = std::mem::take(&mut self.entries).into_iter().map(Into::into).collect();
         self.input.node_logs.push(NodeLog { node, entries, snapshot: None });
         self
     }
 
-    /// What the checker says about one invariant.
+    /// Runs the checker and returns the violations of one invariant.
     pub(super) fn violations(&self, invariant: Invariant) -> Vec<String> {
         let report = check(&self.input);
         let violations = report.violations().iter().filter(|violation| violation.invariant == invariant);
         violations.map(ToString::to_string).collect()
     }
 
-    /// The invariant was checked, and holds.
+    /// Asserts that the invariant was checked at least once and holds.
     pub(super) fn assert_holds(&self, invariant: Invariant) {
         let report = check(&self.input);
         assert!(report.checked(invariant) > 0, "nothing was checked: {report}");
         assert_eq!(self.violations(invariant), Vec::<String>::new());
     }
 
-    /// The same, where also the model agrees with the log: the log of the test is a possible one.
+    /// Like `assert_holds`, but also asserts that the log matches the reference model, so that the test uses a log that
+    /// could really occur.
     pub(super) fn assert_holds_with_valid_log(&self, invariant: Invariant) {
         assert_eq!(self.violations(Invariant::C1), Vec::<String>::new());
         self.assert_holds(invariant);
     }
 
-    /// The invariant is broken, and the first message has all of these words.
+    /// Asserts that the invariant is violated and that the first message contains all `fragments`.
     pub(super) fn assert_violated(&self, invariant: Invariant, fragments: &[&str]) {
         let violations = self.violations(invariant);
         let first = violations.first().unwrap_or_else(|| panic!("the breach of {invariant} was not found"));
@@ -281,7 +278,7 @@ impl Fixture {
     }
 }
 
-/// A normal entry of leader 1 without commands.
+/// Returns a normal entry from leader 1 with no commands.
 pub(super) fn normal_entry(index: u64, now: u64) -> DumpEntry {
     DumpEntry {
         index,
@@ -298,7 +295,7 @@ pub(super) fn normal_entry(index: u64, now: u64) -> DumpEntry {
     }
 }
 
-/// A blank entry of leader 1.
+/// Returns a blank entry from leader 1.
 pub(super) fn blank_entry(index: u64, now: u64) -> DumpEntry {
     DumpEntry { kind: DumpEntryKind::Blank, at: None, stamped: None, ..normal_entry(index, now) }
 }
@@ -336,7 +333,7 @@ pub(super) fn cancel_op(counter: u64) -> Operation {
     Operation::CancelAcquire(CancelAcquire { request: request_id(counter), attempt: 1, unless_renewed: false })
 }
 
-/// The outcome of an acquire that was granted at once.
+/// Returns the outcome of an acquire that was granted immediately.
 pub(super) fn granted_outcome(lock: &str, token: u64) -> Outcome {
     granted_outcome_with(lock, token, Mode::Exclusive, LeaseId(token.into()), 1_000)
 }

@@ -1,8 +1,8 @@
-//! The checker of all runs. It compares histories and logs with the invariants of docs/correctness.md.
+//! The checker used by all test runs. It checks histories and logs against the invariants in docs/correctness.md.
 //!
-//! Each invariant has a file with its own tests, and one of them breaks the invariant on purpose. C10 (a guarded
-//! resource) and C13 (progress) need facts that histories and logs do not have. [`check_guarded`] and
-//! [`check_progress`] add them to the same report.
+//! Each invariant has its own file, with at least one test that deliberately violates it. C10 (fencing) and C13
+//! (progress) need data that histories and logs do not contain. [`check_guarded`] and [`check_progress`] add their
+//! results to the same report.
 
 mod c01_same_log;
 mod c02_tokens;
@@ -38,31 +38,31 @@ use facts::Facts;
 use crate::dump::NodeLog;
 use crate::history::History;
 
-/// What a run left behind.
+/// The data collected from a run.
 #[derive(Debug, Clone, Default)]
 pub struct CheckerInput {
-    /// The calls of the clients.
+    /// The client history.
     pub history: History,
-    /// The logs of the nodes.
+    /// The log of each node.
     pub node_logs: Vec<NodeLog>,
     /// The limits that the run was configured with.
     pub bounds: TimingBounds,
 }
 
-/// Limits of the product that the checks need.
+/// The timing limits that the checks depend on.
 #[derive(Debug, Clone)]
 pub struct TimingBounds {
-    /// The most that one entry may advance log time, in ms.
+    /// Maximum advance of log time per entry, in ms.
     pub step_ms_max: u64,
-    /// Time between two ticks while a deadline is pending, in ms. A change of the leader may lengthen a lease by this.
+    /// Interval between ticks while a deadline is pending, in ms. Each leader change may extend a lease by this much.
     pub tick_ms: u64,
-    /// The limit of clock drift, in parts per million.
+    /// Maximum clock drift, in parts per million.
     pub drift_max_ppm: u64,
-    /// How much later an answer may come on a busy machine, in ms.
+    /// Extra delay allowed for an expiry on a busy machine, in ms.
     pub expiry_slack_ms: u64,
-    /// How long it may take, on a busy machine, until whoever waits has heard of a grant, in ms.
+    /// Maximum delay between a grant and the waiter's notification on a busy machine, in ms.
     pub notification_slack_ms: u64,
-    /// Error of log time by rounding to whole milliseconds, in ms.
+    /// Rounding error of log time, which is kept in whole milliseconds.
     pub rounding_ms: u64,
 }
 
@@ -79,7 +79,7 @@ impl Default for TimingBounds {
     }
 }
 
-/// Runs all checks that the evidence allows.
+/// Runs every check for which the input has enough data.
 #[must_use]
 pub fn check(input: &CheckerInput) -> Report {
     let facts = Facts::new(input);

@@ -1,15 +1,15 @@
-//! How long faults lasted.
+//! Computes how long faults were active within a time range.
 
 use std::time::Duration;
 
 use crate::clock::Moment;
 use crate::history::FaultRecord;
 
-/// Faults, to be asked for often.
+/// Faults, indexed for repeated range queries.
 pub(super) struct Outages<'a> {
-    /// By their begin.
+    /// Sorted by start time.
     faults: Vec<&'a FaultRecord>,
-    /// The latest end among the first so many.
+    /// The running maximum of the end times in `faults`.
     latest_ends: Vec<Moment>,
 }
 
@@ -24,7 +24,7 @@ impl<'a> Outages<'a> {
         Self { latest_ends: latest.collect(), faults }
     }
 
-    /// How long faults lasted between two moments; None when one of them never ended.
+    /// Returns the total duration of faults between two times, or `None` if an overlapping fault never ended.
     pub(super) fn duration_between(&self, from: Moment, until: Moment) -> Option<Duration> {
         let begun = self.faults.partition_point(|fault| fault.begin <= until);
         let overlapping = (0..begun).rev().take_while(|at| self.latest_ends[*at] >= from).map(|at| self.faults[at]);
@@ -46,7 +46,7 @@ mod tests {
             begin: at(begin),
             end: end.map(at),
         };
-        // One lasts beyond those that began after it.
+        // One fault outlasts others that started after it.
         let faults = [fault(50, Some(60)), fault(0, Some(100)), fault(10, Some(20)), fault(200, None)];
         let outages = Outages::from_faults(&faults);
         let between = |from, until| outages.duration_between(at(from), at(until)).map(|duration| duration.as_millis());

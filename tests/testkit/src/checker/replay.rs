@@ -1,4 +1,5 @@
-//! A whole log through the reference model: every outcome compared, and what became of every grant.
+//! Replays a complete log through the reference model, comparing every outcome and tracking the lifetime of every
+//! grant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,52 +11,51 @@ use leasehold_state_machine::{
 use super::facts::qualified_lock_name;
 use crate::dump::{DumpEntry, DumpEntryKind, NodeLog};
 
-/// A whole log, replayed.
+/// The result of replaying a complete log.
 #[derive(Default)]
 pub(super) struct Replay {
-    /// Outcomes that the model would not have given, each with its index.
+    /// Descriptions of the outcomes that differ from the model, each with its log index.
     pub(super) mismatches: Vec<String>,
-    /// Outcomes on which model and log agree.
+    /// Number of outcomes that match the model.
     pub(super) matched_outcomes: usize,
     /// Every grant ever made, by token.
     pub(super) grants: BTreeMap<u64, ReplayedGrant>,
-    /// Log index at which each wait ended without a grant. None: it goes on when the log ends.
+    /// Log index at which each wait ended without a grant, or `None` if it is still queued at the end of the log.
     waits: BTreeMap<RequestId, Option<u64>>,
-    /// Every end of a wait without a grant, with its log index.
+    /// Every wait that ended without a grant, with the log index at which it ended.
     ended_waits: BTreeSet<(RequestId, u64)>,
 }
 
-/// One grant, from its making to its end.
+/// The lifetime of one grant.
 #[derive(Debug, Clone)]
 pub(super) struct ReplayedGrant {
     pub(super) token: u64,
     pub(super) lock: String,
     pub(super) mode: Mode,
     pub(super) request: RequestId,
-    /// The last attempt of that request by then.
+    /// The request's latest attempt at the time of the grant.
     pub(super) attempt: Attempt,
-    /// Log index of the entry that made it.
+    /// Log index of the entry that made the grant.
     pub(super) index: u64,
-    /// Log time at its making.
+    /// Log time of the grant.
     pub(super) log_time: u64,
-    /// None: the log ends before it does.
+    /// `None` if the grant is still held at the end of the log.
     pub(super) end: Option<GrantEnd>,
 }
 
-/// How a grant ended.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct GrantEnd {
     pub(super) reason: LossReason,
-    /// Log index of the entry that ended it.
+    /// Log index of the entry that ended the grant.
     pub(super) index: u64,
 }
 
-/// The end of all that a request did.
+/// The point at which a request stopped affecting its locks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequestEnd {
-    /// Log index from which on it neither waits nor holds. None: it does when the log ends.
+    /// Log index from which the request neither waits nor holds, or `None` if it still does at the end of the log.
     pub(super) index: Option<u64>,
-    /// A lock-delay follows, if it has one.
+    /// Whether a grant expired or was force-released, which starts its lock delay if it has one.
     pub(super) may_start_lock_delay: bool,
 }
 
@@ -66,7 +66,7 @@ impl ReplayedGrant {
 }
 
 impl Replay {
-    /// Replays the committed entries. Stops at the first one that disagrees: what follows would only repeat it.
+    /// Replays the committed entries. Stops at the first mismatch, because later ones would only be consequences of it.
     pub(super) fn run(log: &NodeLog) -> Self {
         let mut model = Model::new(Bounds::default());
         let mut replay = Self::default();
@@ -139,7 +139,8 @@ impl Replay {
         }
     }
 
-    /// Whether a wait of this request ended without a grant after one entry, and by another one.
+    /// Returns whether a wait of this request ended without a grant after index `after` and no later than index
+    /// `until`.
     pub(super) fn wait_ended_between(&self, request: RequestId, after: u64, until: u64) -> bool {
         self.ended_waits.range((request, after)..=(request, until)).any(|(_, index)| *index > after)
     }
@@ -148,7 +149,7 @@ impl Replay {
         self.grants.get(&token)
     }
 
-    /// How it ended for each request that ever waited, or was granted something.
+    /// Returns the end of every request that was ever queued or granted.
     pub(super) fn request_ends(&self) -> BTreeMap<RequestId, RequestEnd> {
         let waits = self
             .waits
@@ -166,8 +167,7 @@ impl Replay {
         ends
     }
 
-    /// Every grant that an expiry made way for: the lease that ran out, and the grant of the same entry that could not
-    /// be beside it.
+    /// Returns pairs of an expired grant and a conflicting grant that was made in the same entry.
     pub(super) fn grants_after_expiry(&self) -> Vec<(&ReplayedGrant, &ReplayedGrant)> {
         let mut expired: BTreeMap<(&str, u64), Vec<&ReplayedGrant>> = BTreeMap::new();
         for grant in self.grants.values() {
@@ -183,7 +183,7 @@ impl Replay {
     }
 }
 
-/// The texts of bad fields are for people: the model does not know them.
+/// Removes the human-readable text from a validation error, because the model does not produce it.
 fn without_error_text(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Refused(Rejection::Invalid { field, .. }) => {

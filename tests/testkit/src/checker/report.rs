@@ -1,9 +1,9 @@
-//! The report of the checker.
+//! The checker's report.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The invariants of docs/correctness.md that evidence can show to be broken.
+/// The invariants in docs/correctness.md that the checker can verify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the display form says what each one is")]
 pub enum Invariant {
@@ -54,12 +54,12 @@ impl fmt::Display for Invariant {
     }
 }
 
-/// One violation.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The broken invariant.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// The text names the tokens, indexes and times.
+    /// A description that includes the relevant tokens, indexes and times.
     pub message: String,
 }
 
@@ -69,10 +69,10 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A report lists so many violations of one invariant, and counts the others.
+/// Maximum number of violations listed per invariant. Further ones are only counted.
 const LISTED_VIOLATIONS_MAX: usize = 10;
 
-/// What was checked, and which violations were found.
+/// The number of checks per invariant and the violations found.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
     violations: Vec<Violation>,
@@ -87,7 +87,7 @@ struct CheckCounts {
 }
 
 impl Report {
-    /// Compares one fact with an invariant. `breach` describes the violation if they do not agree.
+    /// Records one check of an invariant. If `holds` is false, calls `describe` for the violation's message.
     pub(super) fn check(&mut self, invariant: Invariant, holds: bool, describe: impl FnOnce() -> String) {
         let count = self.counts.entry(invariant).or_default();
         count.checked += 1;
@@ -99,35 +99,34 @@ impl Report {
         }
     }
 
-    /// Counts facts that agree with an invariant.
     pub(super) fn record_passed(&mut self, invariant: Invariant, checks: usize) {
         self.counts.entry(invariant).or_default().checked += checks;
     }
 
-    /// Counts facts that could not be compared with an invariant.
+    /// Counts checks that could not be performed.
     pub(super) fn record_skipped(&mut self, invariant: Invariant, checks: usize) {
         self.counts.entry(invariant).or_default().skipped += checks;
     }
 
-    /// How many facts could not be compared with an invariant.
+    /// Returns the number of checks of an invariant that could not be performed.
     #[must_use]
     pub fn skipped(&self, invariant: Invariant) -> usize {
         self.counts.get(&invariant).map_or(0, |count| count.skipped)
     }
 
-    /// The first violations of each invariant.
+    /// Returns the first few violations of each invariant.
     #[must_use]
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// How many facts were compared with an invariant. If it is 0, the run has shown nothing about the invariant.
+    /// Returns the number of checks performed for an invariant. If it is 0, the run did not test the invariant.
     #[must_use]
     pub fn checked(&self, invariant: Invariant) -> usize {
         self.counts.get(&invariant).map_or(0, |count| count.checked)
     }
 
-    /// Whether no violation was found.
+    /// Returns whether no violation was found.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.violations.is_empty()

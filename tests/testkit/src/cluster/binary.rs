@@ -99,7 +99,7 @@ fn build(arguments: &[&str]) -> Result<()> {
 }
 
 /// Returns cargo's output directory for the current profile. For example, this is …/target/debug for both
-/// …/target/debug/deps/test-0123 and …/target/debug/measure.
+/// …/target/debug/deps/test-0123 and …/target/debug/failover.
 pub fn profile_dir() -> Result<PathBuf> {
     let executable = std::env::current_exe()?;
     let mut profile = executable.parent().context("this program lies in no folder")?;

@@ -96,7 +96,7 @@ pub fn dialer_from_secret(secret_file: &Path) -> Result<Dialer> {
     Ok(Dialer::tcp().encrypted(&tls.map_err(Error::msg).with_context(|| secret_file.display().to_string())?))
 }
 
-/// How often to retry starting a cluster because another process took one of its ports.
+/// Maximum number of times to retry starting a cluster after another process has taken one of its ports.
 const PORT_CONFLICTS_MAX: usize = 5;
 
 impl Cluster {
@@ -282,8 +282,8 @@ impl Cluster {
 
     /// Waits until all running nodes report the same leader and applied index.
     ///
-    /// Nodes are polled in turn, so under load they may never report the same index. After a while, it therefore
-    /// suffices that all have reached the highest index seen at the start.
+    /// Nodes are polled in turn, so under load they may never report the same index. After a tenth of the timeout, it
+    /// is therefore enough for all nodes to have reached the highest index seen at the start.
     pub async fn wait_until_all_applied(&self) -> Result<u64> {
         let (started, at_start) = (Moment::now(), std::sync::OnceLock::new());
         let caught_up = || async {
@@ -302,10 +302,11 @@ impl Cluster {
             .with_context(|| self.log_tails())
     }
 
-    /// Returns the cluster's final state for the progress check. `healed` is when the last fault was removed, `within`
-    /// is the time allowed for recovery, and `fresh_grants` is the number of grants since.
+    /// Returns the cluster's final state for the progress check. `healed_at` is when the last fault was removed,
+    /// `time_limit` is the time allowed for recovery, and `new_grants` is the number of grants since `healed_at`.
     ///
-    /// A tick may be applied between two status requests, so this polls until all nodes agree or `within` has elapsed.
+    /// A tick may be applied between two status requests, so this polls until all nodes agree or `time_limit` has
+    /// elapsed.
     pub async fn wait_for_final_state(&self, healed_at: Moment, time_limit: Duration, new_grants: u64) -> Recovery {
         loop {
             let nodes = self.node_states().await;

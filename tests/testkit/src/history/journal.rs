@@ -1,5 +1,4 @@
-//! A history that a killed process leaves behind: every send and every answer is in a file before anything follows from
-//! it.
+//! A history that survives a killed process. Every request and response is written to a file before it has any effect.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,23 +17,23 @@ const FRAME_REQUEST: u8 = 1;
 const FRAME_RESPONSE: u8 = 2;
 const FRAME_RECORD: u8 = 3;
 const FRAME_ABANDONED: u8 = 4;
-/// Kind, worker, number, moment.
+/// Kind, worker, sequence number and timestamp.
 const HEADER_BYTES: usize = 1 + 4 + 8 + 8;
-/// A frame that claims to be longer was torn.
+/// A frame with a larger length field is corrupt.
 const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// An append-only file. Cheap to clone. A write that fails ends the process: a history with a hole is worth nothing.
+/// An append-only history file. Cheap to clone. A failed write panics, because an incomplete history is useless.
 #[derive(Debug, Clone)]
 pub struct Journal(Arc<Mutex<File>>);
 
 impl Journal {
-    /// A new file.
+    /// Creates the file, which must not exist yet.
     pub fn create(path: &Path) -> io::Result<Self> {
         Ok(Self(Arc::new(Mutex::new(File::options().create_new(true).append(true).open(path)?))))
     }
 
-    /// An operation is about to be sent. What `number` gives is its number: drawn here, so that the file is in their
-    /// order.
+    /// Records an operation that is about to be sent and returns its sequence number. `sequence` is called under the
+    /// lock, so that the file is in sequence order.
     pub fn record_request(&self, worker: u32, sequence: impl FnOnce() -> u64, operation: &Operation) -> u64 {
         let operation = v1::Operation { id: 0, timeout_ms: 0, operation: Some(operation.clone()) };
         let body = operation.encode_to_vec();
@@ -44,7 +43,7 @@ impl Journal {
         sequence
     }
 
-    /// It was answered.
+    /// Records the response to an operation.
     pub fn record_response(&self, worker: u32, sequence: u64, answer: &Answer) {
         let now = Moment::now();
         let body = v1::Answer { id: 0, answer: Some(answer.clone()) }.encode_to_vec();
@@ -52,14 +51,14 @@ impl Journal {
         append(&mut file, FRAME_RESPONSE, worker, sequence, now, &body);
     }
 
-    /// Nobody waits for its answer any more.
+    /// Records that the client stopped waiting for a response.
     pub fn record_abandoned(&self, worker: u32, sequence: u64) {
         let now = Moment::now();
         let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         append(&mut file, FRAME_ABANDONED, worker, sequence, now, &[]);
     }
 
-    /// Reads what a process left behind: calls without an answer are unknown. A last frame that was torn never was.
+    /// Reads a journal. Calls without a response have an unknown outcome. A torn last frame is ignored.
     pub fn read(path: &Path) -> io::Result<Vec<Record>> {
         let mut reader = BufReader::new(File::open(path)?);
         let (mut recorders, mut records) = (BTreeMap::<u32, WireRecorder>::new(), Vec::new());
@@ -127,7 +126,7 @@ struct JournalFrame {
 }
 
 impl JournalFrame {
-    /// None at the end, be it torn or not.
+    /// Returns `None` at the end of the file or if the last frame is torn.
     fn read(reader: &mut impl Read) -> io::Result<Option<Self>> {
         let mut header = [0; 4 + HEADER_BYTES];
         if !read_exact_or_eof(reader, &mut header)? {
@@ -147,7 +146,7 @@ impl JournalFrame {
     }
 }
 
-/// False: it ended before.
+/// Returns false if the input ends before the buffer is full.
 fn read_exact_or_eof(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
     match reader.read_exact(buffer) {
         Ok(()) => Ok(true),

@@ -1,4 +1,4 @@
-//! What the clients of a run saw: every call, on one clock.
+//! The client history of a run: every call, timed on a single clock.
 
 mod journal;
 mod record;
@@ -14,12 +14,12 @@ use std::io::{self, BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
-/// Everything that was recorded in one run.
+/// Everything recorded in one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
     /// The calls, in no particular order.
     pub records: Vec<Record>,
-    /// What the test did to the cluster meanwhile.
+    /// The faults injected during the run.
     pub faults: Vec<FaultRecord>,
 }
 
@@ -32,7 +32,7 @@ enum HistoryLine {
 }
 
 impl History {
-    /// How often what was asked and came of it, for what a workload can do: what never occurred was not tested.
+    /// Counts the records of each coverage kind. A kind with a count of 0 was not tested.
     #[must_use]
     pub fn counts_by_kind(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::from(COVERAGE_KINDS.map(|kind| (kind, 0)));
@@ -42,7 +42,7 @@ impl History {
         counts
     }
 
-    /// Writes one JSON object a line.
+    /// Writes the history as one JSON object per line.
     pub fn write(&self, mut writer: impl Write) -> io::Result<()> {
         let lines = self
             .records
@@ -57,7 +57,7 @@ impl History {
         writer.flush()
     }
 
-    /// Reads what [`History::write`] wrote.
+    /// Reads a history written by [`History::write`].
     pub fn read(reader: impl BufRead) -> io::Result<Self> {
         let mut history = Self::default();
         for line in reader.lines() {

@@ -1,4 +1,4 @@
-//! One call of one client, and what came of it.
+//! The record of one client call and its outcome.
 
 use std::sync::Arc;
 
@@ -7,40 +7,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Moment;
 
-/// One call as its caller saw it, of one lock: an acquire or a release of several makes a record for each. About 200
-/// bytes: a run of millions of calls fits into memory.
+/// One call on one lock, as seen by the client. A multi-lock acquire or release produces one record per lock. A record
+/// takes about 200 bytes, so millions of calls fit in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Which of the run's clients called.
+    /// The client that made the call.
     pub worker: u32,
-    /// `namespace/name`; empty for calls that concern a whole session.
+    /// `namespace/name`, or empty for calls on an entire session.
     pub lock: Arc<str>,
     /// When the call began.
     pub invoked_at: Moment,
-    /// When its request was first sent, where that is known: never before `invoke`.
+    /// When the request was first sent, if known. Never before `invoked_at`.
     pub first_sent_at: Option<Moment>,
-    /// When it was answered. None: it never was.
+    /// When the response arrived, or `None` if it never did.
     pub completed_at: Option<Moment>,
-    /// What was asked.
+    /// The request.
     pub call: Call,
-    /// What was answered.
+    /// The outcome of the request.
     pub response: Response,
 }
 
 impl Record {
-    /// Whether it is a call, and not what a client did or thought beside its calls.
+    /// Returns false for records that only describe client-side state rather than a call.
     #[must_use]
     pub fn is_call(&self) -> bool {
         !matches!(self.call, Call::AssumeHeld { .. } | Call::Wait { .. })
     }
 
-    /// The moment that leases are counted from.
+    /// Returns the time from which lease TTLs are measured.
     #[must_use]
     pub fn sent_at(&self) -> Moment {
         self.first_sent_at.unwrap_or(self.invoked_at)
     }
 
-    /// The acquire and the token and lease it came to, if it did.
+    /// Returns the acquire, token and lease if this is a successful acquire.
     #[must_use]
     pub fn as_grant(&self) -> Option<(&Acquire, u64, &str)> {
         match (&self.call, &self.response) {
@@ -50,7 +50,7 @@ impl Record {
     }
 }
 
-/// What a record can show of the things that a client can do.
+/// The kinds of calls and outcomes that a workload should cover.
 pub const COVERAGE_KINDS: [&str; 15] = [
     "granted",
     "granted to share",
@@ -70,7 +70,7 @@ pub const COVERAGE_KINDS: [&str; 15] = [
 ];
 
 impl Record {
-    /// What it shows of the things that a client can do.
+    /// Returns the coverage kinds that this record counts toward.
     pub(super) fn coverage_kinds(&self) -> Vec<&'static str> {
         match (&self.call, &self.response) {
             (Call::Acquire(acquire), Response::Granted { .. }) => acquire.coverage_kinds(),
@@ -102,10 +102,10 @@ impl Acquire {
     }
 }
 
-/// What was asked.
+/// The request of a recorded call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
-    /// Take the lock, or convert a grant of it.
+    /// Acquire the lock, or convert an existing grant.
     Acquire(Acquire),
     /// Open a session.
     OpenSession(OpenSession),
@@ -113,32 +113,32 @@ pub enum Call {
     Renew(Renew),
     /// Release by token.
     Release(Release),
-    /// End another's grant by token.
+    /// Force-release a grant by token.
     ForceRelease(Release),
-    /// Close a session, or a lease, with all that hangs on it.
+    /// Close a session or lease, ending everything attached to it.
     CloseLease(Arc<str>),
     /// Replace the value of the grant with this token.
     SetValue {
-        /// The token.
+        /// The fencing token of the grant.
         token: u64,
-        /// The version that it replaces.
+        /// The version to replace.
         version: u64,
     },
-    /// Give up an acquire, or the grant it came to. (A granted convert is kept.)
+    /// Cancel an acquire, or undo its grant. A granted conversion is not undone.
     Cancel(RequestId),
-    /// Who holds the lock?
+    /// Read the lock's holders.
     Get,
-    /// No call of its own: how long one send of an acquire that may wait was listened to. `complete` is when it was
-    /// answered, or given up without an answer.
+    /// Not a separate call: records how long the client waited on one send of a blocking acquire. `completed_at` is
+    /// when the response arrived or the client stopped waiting.
     Wait {
-        /// Of which request.
+        /// The id of the acquire.
         request: RequestId,
-        /// The attempt that it was.
+        /// The attempt number of this send.
         attempt: Attempt,
     },
-    /// No call: the client's guard said, without asking anybody, that it held the lock at this moment.
+    /// Not a call: at this time, the client's guard reported from local state that it held the lock.
     AssumeHeld {
-        /// Under this token.
+        /// The fencing token of the grant.
         token: u64,
     },
 }
@@ -146,137 +146,137 @@ pub enum Call {
 /// See [`Call::Acquire`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquire {
-    /// Under which request id; None when the call never got as far.
+    /// The request id, or `None` if the call had none.
     pub request: Option<RequestId>,
-    /// Sends of that id.
+    /// Number of attempts with this request id.
     pub attempts: u32,
-    /// Asked time to live of a lease of its own; 0 where it hangs on another one.
+    /// The requested TTL of a new lease, or 0 if the grant uses an existing lease.
     pub ttl_ms: u64,
-    /// None: a try.
+    /// The maximum wait, or `None` for a try-lock.
     pub wait_ms: Option<u64>,
-    /// How the lock is to be held.
+    /// The requested lock mode.
     pub mode: Mode,
-    /// The session that it hangs on, if it does.
+    /// The session that the grant is attached to, if any.
     pub session: Option<Arc<str>>,
-    /// A convert: the token of the grant that it replaces. Its grant hangs on the lease of that one.
+    /// For a conversion, the token of the replaced grant. The new grant inherits its lease.
     pub replaces: Option<u64>,
-    /// How long the lock stays ungrantable after an expiry or a forced release.
+    /// How long the lock cannot be granted after an expiry or a force-release.
     pub lock_delay_ms: u64,
-    /// How many locks the same request names.
+    /// Number of locks in the request.
     pub lock_count: u32,
 }
 
 /// See [`Call::OpenSession`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSession {
-    /// Its id.
+    /// The session id.
     pub session: Arc<str>,
-    /// Time to live.
+    /// The requested TTL.
     pub ttl_ms: u64,
 }
 
 /// See [`Call::Renew`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renew {
-    /// The lease or session.
+    /// The lease or session id.
     pub lease: Arc<str>,
-    /// The token of the first grant under a lease of its own; None for a session.
+    /// The token of the lease's first grant, or `None` for a session.
     pub token: Option<u64>,
-    /// What the renewal asks for.
+    /// The requested TTL.
     pub ttl_ms: u64,
 }
 
 /// See [`Call::Release`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
-    /// The token.
+    /// The fencing token of the grant.
     pub token: u64,
 }
 
-/// What was answered.
+/// The outcome of a recorded call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// The lock is the caller's.
+    /// The lock was granted.
     Granted {
-        /// Its fencing token.
+        /// The fencing token.
         token: u64,
-        /// Its lease.
+        /// The lease id.
         lease: Arc<str>,
-        /// What the answer said is left, from the first send; 0 with `confirm`.
+        /// The reported TTL, measured from the first send. 0 if `needs_confirmation` is set.
         left_ms: u64,
-        /// The grant ended a wait: nothing counts from the send.
+        /// Whether the grant followed a wait, in which case the TTL cannot be measured from the send.
         needs_confirmation: bool,
     },
-    /// A try was refused.
+    /// A try-lock was denied.
     Held,
-    /// A wait was refused: it would have closed a cycle.
+    /// The wait was rejected because it would have caused a deadlock.
     Deadlock,
-    /// The session is open, with this left from the send.
+    /// The session is open.
     Opened {
-        /// Milliseconds.
+        /// The remaining TTL, measured from the send.
         left_ms: u64,
     },
-    /// The lease or session was closed by this call, or (false) was not there.
+    /// True if this call closed the lease or session, false if it did not exist.
     Closed(bool),
-    /// The value was set to this version.
+    /// The value was set.
     ValueSet {
-        /// The version now.
+        /// The new version.
         version: u64,
     },
-    /// The wait was over before the grant.
+    /// The wait ended without a grant.
     WaitEnded,
-    /// The request had been granted, or waited, and that has ended.
+    /// The request had been granted or queued, but that grant or wait has since ended.
     Ended {
-        /// Why, in the server's words.
+        /// The reason reported by the server.
         reason: Arc<str>,
     },
-    /// Renewed, with this left from the send.
+    /// The lease was renewed.
     Renewed {
-        /// Milliseconds.
+        /// The remaining TTL, measured from the send.
         left_ms: u64,
     },
     /// The lease has ended.
     LeaseGone,
-    /// The release's answer: whether this call ended the grant.
+    /// True if this release ended the grant.
     Released(bool),
-    /// The cancel was answered.
+    /// The cancel completed.
     Cancelled,
-    /// The answer to a read.
+    /// The result of a read.
     Read {
-        /// Log index up to which it is true.
+        /// The log index that the result reflects.
         revision: u64,
-        /// Who holds the lock, in token order.
+        /// The lock's holders, in token order.
         holders: Vec<ObservedHolder>,
     },
-    /// Nobody knows: it may have happened, or happen yet.
+    /// The outcome is unknown: the call may have taken effect, or may still do so.
     Unknown,
-    /// Refused, or certainly not done.
+    /// The call was rejected or definitely had no effect.
     Failed {
-        /// What the client said.
+        /// The error reported by the client.
         error: Arc<str>,
     },
 }
 
-/// A holder in the answer to a read.
+/// A holder returned by a read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedHolder {
-    /// Its token.
+    /// The holder's fencing token.
     pub token: u64,
-    /// Time left of its lease by the answer.
+    /// The reported remaining TTL of the holder's lease.
     pub left_ms: u64,
-    /// How it holds.
+    /// The mode in which the lock is held.
     pub mode: Mode,
 }
 
-/// What the test did to the cluster.
+/// A fault injected into the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultRecord {
-    /// In words: `kill -9`, `SIGSTOP`.
+    /// For example, `kill -9` or `SIGSTOP`.
     pub description: String,
-    /// To which node; None: to several.
+    /// The affected node, or `None` if there are several.
     pub node: Option<u64>,
-    /// From.
+    /// When the fault was injected.
     pub begin: Moment,
-    /// Until the cluster serves again. None: it never did.
+    /// When the cluster was available again, or `None` if it never recovered.
     pub end: Option<Moment>,
 }

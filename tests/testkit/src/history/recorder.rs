@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::{Call, FaultRecord, History, Record, Response};
 use crate::clock::Moment;
 
-/// Where records go that a client makes itself.
+/// A destination for records that a client creates itself.
 pub trait RecordSink: fmt::Debug + Send + Sync + 'static {
-    /// Adds one.
+    /// Adds a record.
     fn push(&self, record: Record);
 }
 
@@ -23,7 +23,8 @@ impl RecordSink for Recorder {
 #[derive(Debug, Clone, Default)]
 pub struct Recorder(Arc<Mutex<History>>);
 
-/// A call that has begun. Dropped without [`Span::end`] it leaves no record: end every call that was sent.
+/// A call in progress. Dropping it without calling [`PendingCall::end`] leaves no record, so every call that was sent
+/// must be ended.
 #[derive(Debug)]
 #[must_use = "a call that is not ended is not recorded"]
 pub struct PendingCall {
@@ -35,13 +36,13 @@ pub struct PendingCall {
 }
 
 impl Recorder {
-    /// An empty one.
+    /// Creates an empty recorder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A call begins now.
+    /// Starts a call at the current time.
     pub fn begin_call(&self, worker: u32, lock: impl Into<Arc<str>>) -> PendingCall {
         PendingCall {
             recorder: self.clone(),
@@ -52,12 +53,12 @@ impl Recorder {
         }
     }
 
-    /// Adds a record that was put together elsewhere.
+    /// Adds a record that was built elsewhere.
     pub fn push(&self, record: Record) {
         self.with_history(|history| history.records.push(record));
     }
 
-    /// A fault begins now. Returns its number, for [`Recorder::end_fault`].
+    /// Records the start of a fault. Returns the index to pass to [`Recorder::end_fault`].
     pub fn begin_fault(&self, description: &str, node: Option<u64>) -> usize {
         let fault = FaultRecord { description: description.to_owned(), node, begin: Moment::now(), end: None };
         self.with_history(|history| {
@@ -66,7 +67,7 @@ impl Recorder {
         })
     }
 
-    /// The cluster serves again after that fault.
+    /// Records that the cluster is available again after the fault.
     pub fn end_fault(&self, fault: usize) {
         self.with_history(|history| {
             if let Some(fault) = history.faults.get_mut(fault) {
@@ -75,13 +76,13 @@ impl Recorder {
         });
     }
 
-    /// A copy of everything recorded so far.
+    /// Returns a copy of everything recorded so far.
     #[must_use]
     pub fn snapshot(&self) -> History {
         self.with_history(|history| history.clone())
     }
 
-    /// Takes everything recorded so far.
+    /// Removes and returns everything recorded so far.
     #[must_use]
     pub fn take(&self) -> History {
         self.with_history(mem::take)
@@ -93,18 +94,18 @@ impl Recorder {
 }
 
 impl PendingCall {
-    /// When the call began.
+    /// Returns when the call began.
     #[must_use]
     pub fn invoked_at(&self) -> Moment {
         self.invoked_at
     }
 
-    /// The request left at `moment` for the first time. Later calls change nothing.
+    /// Records when the request was first sent. Later calls have no effect.
     pub fn record_sent(&mut self, moment: Moment) {
         self.first_sent_at.get_or_insert(moment);
     }
 
-    /// The call is over now.
+    /// Completes the call at the current time and records it.
     pub fn end(self, call: Call, response: Response) {
         let completed_at = match &response {
             Response::Unknown => None,

@@ -24,7 +24,7 @@ pub struct Patch {
     pub rule: String,
     /// The effect of the bug on users.
     pub impact: String,
-    /// The last tier by which the bug must be caught.
+    /// The bug must be caught by this tier or an earlier one.
     pub tier: &'static Tier,
     /// Tests to run before all others.
     pub caught_by: Option<ExpectedCatch>,

@@ -1,5 +1,5 @@
-//! Who may use a simulated cluster changes all the time, in the middle of all faults: somebody with the secret lets
-//! clients in, changes their tokens, takes them away, and has everybody need one.
+//! Continuously changes access control in a simulated cluster while faults are injected. An admin with the cluster
+//! secret grants access to clients, rotates and revokes their tokens, and turns required authentication on and off.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,41 +26,40 @@ use super::revocation_probe::{self, RevocationProbe};
 use super::world::INITIAL_NODES;
 use crate::access_changes::{change_access_with_retry, grant_access_change};
 
-/// Between two changes, in ms.
+/// Delay between changes, in ms.
 const CHANGE_INTERVAL_MS: Range<u64> = 50..1_200;
-/// For so long before and after the end of a token somebody else uses it, too.
+/// How long the revocation probe uses a token before and after it is invalidated.
 const REVOCATION_PROBE_MARGIN: Duration = Duration::from_millis(300);
 
-/// Name of the host.
 pub(super) const HOST_NAME: &str = "admin";
 
-/// One kind of change.
+/// A kind of access control change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessChangeKind {
-    /// A client was let in.
+    /// A client was granted access.
     Granted,
-    /// It got another token, or lost the older one.
+    /// A client received a new token, or its old token was dropped.
     Rotated,
-    /// It was revoked.
+    /// A client's access was revoked.
     Revoked,
-    /// From then on everybody needed a token.
+    /// Authentication became required.
     AuthRequired,
-    /// Nobody needed one any more.
+    /// Authentication became optional.
     AuthOptional,
 }
 
-/// A client that has a token.
+/// A client that has an access token.
 #[derive(Clone)]
 struct SimPrincipal {
     number: u32,
     name: String,
-    /// What its client reads.
+    /// The file from which the client reads its token.
     token_file: PathBuf,
     token: AccessToken,
 }
 
-/// Makes the changes. Cheap enough to clone.
+/// Applies the access changes. Reasonably cheap to clone.
 #[derive(Clone)]
 pub(super) struct AccessAdmin {
     random: StdRng,
@@ -74,7 +73,8 @@ pub(super) struct AccessAdmin {
 }
 
 impl AccessAdmin {
-    /// For so many clients, of which one has no token. Their files lie in this folder.
+    /// Creates tokens for the clients and stores the token files in `dir`. If there are several clients, one stays
+    /// anonymous.
     pub(super) fn new(mut random: StdRng, clients: u32, dir: &Path, monitor: Monitor, stop: CancellationToken) -> Self {
         let anonymous = (clients > 1).then(|| random.random_range(0..clients));
         let principal = |number: u32| {
@@ -104,7 +104,7 @@ impl AccessAdmin {
         admin
     }
 
-    /// The file with the token of a client, if it has one.
+    /// Returns the path of a client's token file, or `None` if the client is anonymous.
     pub(super) fn token_file(&self, number: u32) -> Option<PathBuf> {
         self.principals
             .iter()
@@ -112,12 +112,12 @@ impl AccessAdmin {
             .map(|principal| principal.token_file.clone())
     }
 
-    /// How many changes of each kind were made.
+    /// Returns the number of changes made, by kind.
     pub(super) fn change_counts(&self) -> BTreeMap<AccessChangeKind, u64> {
         self.change_counts.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The hosts of the one who makes the changes, and of the one who does not heed them.
+    /// Adds the hosts of the admin and the revocation probe.
     pub(super) fn add_hosts(&self, sim: &mut Sim<'_>) {
         let admin = self.clone();
         sim.host(HOST_NAME, move || admin.clone().run());
@@ -171,7 +171,7 @@ impl AccessAdmin {
     async fn revoke(&mut self, index: usize) {
         let SimPrincipal { name, token, .. } = self.principals[index].clone();
         self.invalidate_token(&token, AccessChange::Revoke(RevokeAccess { name }), AccessChangeKind::Revoked).await;
-        // With the same token it is another caller all the same.
+        // Sometimes keep the old token. Granting access again creates a new principal either way.
         if self.random.random_ratio(3, 4) {
             self.principals[index].token = AccessToken::generate();
         }
@@ -187,7 +187,8 @@ impl AccessAdmin {
         self.invalidate_token(&old, AccessChange::DropOld(DropOldAccess { name }), AccessChangeKind::Rotated).await;
     }
 
-    /// Nobody needs a token before all nodes say that they take nothing in plaintext, and some may be down.
+    /// Turns required authentication on or off. Turning it on may be rejected: all nodes must first confirm that they
+    /// accept no plaintext connections, and some may be down.
     async fn set_auth_required(&mut self, on: bool) {
         let kind = if on { AccessChangeKind::AuthRequired } else { AccessChangeKind::AuthOptional };
         if self.apply_change(AccessChange::Require(RequireAccess { on, dry_run: false }), kind).await {
@@ -195,7 +196,7 @@ impl AccessAdmin {
         }
     }
 
-    /// Returns false if the change is refused.
+    /// Returns false if the change is rejected.
     async fn apply_change(&self, change: AccessChange, kind: AccessChangeKind) -> bool {
         self.monitor.log(format_args!("callers: {kind:?} begins"));
         let result = change_access_with_retry(&self.options, change).await;
@@ -208,7 +209,7 @@ impl AccessAdmin {
         result.is_ok()
     }
 
-    /// Ends a token, with which somebody goes on.
+    /// Invalidates a token while the revocation probe keeps using it.
     async fn invalidate_token(&self, token: &AccessToken, change: AccessChange, kind: AccessChangeKind) {
         self.revocation_probe.set_token(Some(token.clone()));
         sleep(REVOCATION_PROBE_MARGIN).await;

@@ -1,4 +1,4 @@
-//! Time in a simulation: one true time, and clocks of hosts that run fast or slow beside it.
+//! Simulated time: a single true time, and host clocks that drift from it.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,24 +19,24 @@ thread_local! {
 /// Unix time at which every simulation begins.
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
-/// True time since the simulation of this thread began.
+/// Returns the true time since this thread's simulation began.
 pub(crate) fn elapsed() -> Duration {
     let now = turmoil::sim_elapsed().unwrap_or_default().max(LAST_ELAPSED.get());
     LAST_ELAPSED.set(now);
     now
 }
 
-/// The true time since 1970.
+/// Returns the true time since the Unix epoch.
 pub(super) fn unix_time() -> Duration {
     EPOCH + elapsed()
 }
 
-/// Time begins, or has come so far without anybody looking.
+/// Sets the true time, at the start of a simulation or after a step in which no host may have read it.
 pub(super) fn set_elapsed(now: Duration) {
     LAST_ELAPSED.set(now);
 }
 
-/// The one node whose wall clock is wrong, while all others are right.
+/// The one node whose wall clock is skewed while all others are correct.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SkewedClock {
     pub(super) node: u64,
@@ -44,7 +44,8 @@ pub(super) struct SkewedClock {
 }
 
 impl SkewedClock {
-    /// A third of the seeds have one. In another third all wall clocks are right, and in the rest all differ by days.
+    /// Returns a skewed clock for a third of the seeds. In another third all wall clocks are correct, and in the rest
+    /// they all differ by days.
     pub(super) fn from_seed(seed: u64) -> Option<Self> {
         const DAY: i64 = 24 * 60 * 60;
         let mut random = StdRng::seed_from_u64(seed.rotate_left(17));
@@ -53,16 +54,15 @@ impl SkewedClock {
     }
 }
 
-/// A clock of one host.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HostClock {
-    /// What it showed when the simulation began.
+    /// The clock's reading at the start of the simulation.
     pub(super) offset: Duration,
-    /// How much faster it runs than true time, in parts per million.
+    /// How much faster than true time the clock runs, in parts per million.
     pub(super) drift_ppm: i32,
-    /// Its wall clock was right then.
+    /// Whether the wall clock is correct at the start of the simulation.
     pub(super) starts_synchronized: bool,
-    /// Added to its wall clock.
+    /// Added to the wall clock.
     pub(super) wall_skew_s: i64,
 }
 

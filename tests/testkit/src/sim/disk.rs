@@ -1,4 +1,5 @@
-//! A disk that forgets: what was written is there, what was synced survives a crash, of the rest a seeded part.
+//! A simulated disk that loses data in a crash. Writes are visible immediately, synced writes survive a crash, and the
+//! seed determines how many unsynced writes survive.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -16,28 +17,27 @@ use leasehold_state_machine::storage::{Checkpoint, CheckpointError, RowBatch, Ro
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// How often a sync looks whether its disk goes on.
+/// How often a sync checks whether its disk is still paused.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What a disk does to a crash, and how fast it is.
+/// The latency and durability of a disk.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DiskOptions {
-    /// Shortest and longest sync.
+    /// Minimum and maximum latency of a sync.
     pub(super) sync_latency: (Duration, Duration),
-    /// Syncs are reported and not done.
+    /// Whether syncs report success without making anything durable.
     pub(super) drops_syncs: bool,
 }
 
-/// How a node ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CrashKind {
-    /// The process: what it had handed to the operating system is there.
+    /// The process was killed. Data already passed to the operating system survives.
     ProcessKill,
-    /// The power: what was not synced is there in part, from the front, or not at all.
+    /// The machine lost power. Only a prefix of the unsynced data survives, which may be empty.
     PowerLoss,
 }
 
-/// One thing that was written to the log.
+/// One write to the log.
 #[derive(Debug, Clone)]
 enum WalRecord {
     Append(StoredLogId, StoredPayload),
@@ -47,12 +47,12 @@ enum WalRecord {
     Commit(StoredLogId),
 }
 
-/// What a log holds after its records.
+/// The contents of a log after applying its records.
 #[derive(Debug, Clone, Default)]
 struct SimLog {
     state: WalState,
     entries: BTreeMap<u64, (StoredLogId, StoredPayload)>,
-    /// Entries that were purged: the product never sees them again, the checker does.
+    /// Purged entries, which are hidden from the node but kept for the checker.
     archive: BTreeMap<u64, (StoredLogId, StoredPayload)>,
 }
 
@@ -83,8 +83,8 @@ impl SimLog {
 }
 
 impl SimLog {
-    /// Up to where entries that are purged are the cluster's: a snapshot also goes over what an earlier leader left
-    /// here and nobody committed.
+    /// Returns the index up to which the purged entries are known to be committed. A snapshot can also purge
+    /// uncommitted entries left by an earlier leader.
     fn committed_through(&self, purged: &BTreeMap<u64, (StoredLogId, StoredPayload)>, through: StoredLogId) -> u64 {
         let contains = |id: &StoredLogId| purged.get(&id.index()).is_some_and(|(found, _)| found == id);
         let known = [Some(through), self.state.committed].into_iter().flatten().filter(contains);
@@ -92,7 +92,7 @@ impl SimLog {
     }
 }
 
-/// All that is on a disk whose node is down.
+/// The entire contents of a stopped node's disk.
 #[derive(Clone)]
 pub(super) struct DiskContents {
     log: SimLog,
@@ -101,39 +101,39 @@ pub(super) struct DiskContents {
 }
 
 impl DiskContents {
-    /// Whether a cluster has ever written to it.
+    /// Returns whether any log entry was ever written to the disk.
     pub(super) fn has_log(&self) -> bool {
         self.log.state.last.is_some()
     }
 }
 
-/// Rows written or removed, in one batch.
+/// A batch of row writes and deletes.
 type RowChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 struct DiskState {
     options: DiskOptions,
     random: StdRng,
-    /// The log as it is on the platter, what was written since, and both together.
+    /// The synced log. `log` is this plus `unsynced_records`.
     durable_log: SimLog,
     unsynced_records: Vec<WalRecord>,
     log: SimLog,
-    /// The mark: on the platter, and as written.
+    /// The commit marker as last synced. `commit_marker` is the marker as last written.
     durable_commit_marker: Vec<u8>,
     commit_marker: Vec<u8>,
     durable_rows: BTreeMap<Vec<u8>, Vec<u8>>,
     unsynced_rows: Vec<RowChanges>,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Syncs take so many times as long.
+    /// Multiplier for the sync latency.
     slowdown: u32,
-    /// Syncs end only after that.
+    /// While set, syncs do not complete.
     paused: bool,
-    /// The next syncs fail.
+    /// While set, syncs fail.
     failing: bool,
-    /// A sync has failed: what it should have covered is on no platter and never will be, and a log ends at its first
-    /// gap.
+    /// Set after a failed sync. The writes that it covered never become durable, and neither do later ones, because a
+    /// log ends at its first gap.
     has_lost_writes: bool,
     sync_count: u64,
-    /// Rises with every crash: what was under way before it never ends.
+    /// Incremented on every crash, so that syncs started before the crash never complete.
     generation: u64,
 }
 
@@ -193,13 +193,13 @@ impl SimDisk {
         self.inner().sync_count
     }
 
-    /// The node has ended: what is left is what it finds when it starts again.
+    /// Simulates a crash, leaving only the data that the node finds on restart.
     pub(super) fn crash(&self, kind: CrashKind) {
         let inner = &mut *self.inner();
         inner.generation += 1;
         inner.slowdown = 1;
         inner.failing = false;
-        // The log's writer is a thread of its own: even a kill may come before it did.
+        // The log is written by a separate thread, so even a process kill can lose unsynced records.
         let kept = inner.random.random_range(0..=inner.unsynced_records.len());
         let kept = if std::mem::take(&mut inner.has_lost_writes) { 0 } else { kept };
         for record in std::mem::take(&mut inner.unsynced_records).into_iter().take(kept) {
@@ -218,7 +218,7 @@ impl SimDisk {
         }
     }
 
-    /// The disk is replaced by an empty one. What was committed is kept for the checker. Returns the old one.
+    /// Replaces the disk with an empty one and returns the old contents. Committed entries are kept for the checker.
     pub(super) fn wipe(&self) -> DiskContents {
         let archive = {
             let mut log = self.inner().log.clone();
@@ -231,13 +231,13 @@ impl SimDisk {
         self.replace_contents(DiskContents { log, commit_marker: Vec::new(), rows: BTreeMap::new() })
     }
 
-    /// What is on the disk of a node that is down.
+    /// Returns a copy of the disk's contents. The node must be down.
     pub(super) fn contents(&self) -> DiskContents {
         let inner = self.inner();
         DiskContents { log: inner.log.clone(), commit_marker: inner.commit_marker.clone(), rows: inner.rows.clone() }
     }
 
-    /// The disk is replaced by another one. Returns the old one.
+    /// Replaces the disk's contents and returns the old ones.
     pub(super) fn replace_contents(&self, new: DiskContents) -> DiskContents {
         let inner = &mut *self.inner();
         inner.generation += 1;
@@ -253,8 +253,8 @@ impl SimDisk {
         }
     }
 
-    /// Every entry that this node ever had in its log and did not cut back, purged ones too; gaps are filled from
-    /// `others`.
+    /// Returns a disk with every entry that this node ever stored and did not truncate, including purged entries. Gaps
+    /// are filled from `others`.
     pub(super) fn with_full_log(&self, others: &[Self]) -> Self {
         let (options, mut log) = {
             let inner = self.inner();
@@ -381,11 +381,12 @@ impl Wal for SimDisk {
             let result = {
                 let inner = &mut *disk.inner();
                 if inner.generation != generation {
-                    // Of a node that is no more.
+                    // The node crashed after this sync started.
                     return;
                 }
                 if inner.failing {
-                    // As Linux does: told once, and the pages are taken for clean. A later sync succeeds without them.
+                    // As on Linux, the error is reported once and the pages are marked clean. A later sync succeeds
+                    // without writing them.
                     inner.has_lost_writes = true;
                     Err(io::Error::other("simulated EIO"))
                 } else {

@@ -1,4 +1,5 @@
-//! The name servers of the simulated network: slow, failing or silent at times, and in half of the seeds slow to the end.
+//! Simulated DNS, which is at times slow, failing or unresponsive. In half of the seeds it stays slow after the faults
+//! end.
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -13,18 +14,18 @@ use rand::{Rng, SeedableRng};
 
 use super::monitor::Monitor;
 
-/// Steps between two changes.
 const CHANGE_INTERVAL_STEPS: Range<u64> = 300..4_000;
-/// How long a look-up takes while the servers are slow: from a little more than a heartbeat to longer than most leases.
+/// Lookup latency while DNS is slow: from slightly more than a heartbeat interval to longer than most leases.
 const SLOW_LOOKUP_MS: Range<u64> = 150..6_000;
-/// The same after the faults: longer than a node waits for a connection, so that nobody gets one who waits for a name.
+/// Lookup latency if DNS stays slow after the faults. It exceeds a node's connect timeout, so any connection attempt
+/// that waits for a lookup fails.
 const FINAL_SLOW_LOOKUP: Duration = Duration::from_millis(700);
 const FAST_LOOKUP: Duration = Duration::from_millis(1);
-/// The C library gives up after such a time.
+/// Roughly the timeout of the C library's resolver.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 thread_local! {
-    /// All hosts of a simulation run on one thread.
+    /// Thread-local because all hosts of a simulation run on one thread.
     static DNS_BEHAVIOR: Cell<SimDnsBehavior> = const { Cell::new(SimDnsBehavior { latency: FAST_LOOKUP, resolves: true }) };
 }
 
@@ -48,7 +49,7 @@ impl Resolve for SimResolver {
     }
 }
 
-/// Changes how the name servers are. It is drawn apart from the other faults.
+/// Varies the behavior of DNS, independently of the other faults.
 pub(super) struct DnsFaults {
     random: StdRng,
     next_change_step: u64,
@@ -62,7 +63,6 @@ impl DnsFaults {
         Self { random, next_change_step }
     }
 
-    /// Changes them when the time has come.
     pub(super) fn change_if_due(&mut self, monitor: &Monitor, step: u64) {
         if step < self.next_change_step {
             return;
@@ -74,7 +74,7 @@ impl DnsFaults {
         Self::set_behavior(monitor, SimDnsBehavior { latency, resolves });
     }
 
-    /// Leaves them as they are until the end of the run.
+    /// Sets the behavior for the rest of the run.
     pub(super) fn stop_changing(&mut self, monitor: &Monitor) {
         self.next_change_step = u64::MAX;
         let latency = if self.random.random() { FINAL_SLOW_LOOKUP } else { FAST_LOOKUP };

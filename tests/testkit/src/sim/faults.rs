@@ -1,4 +1,4 @@
-//! What is done to the hosts of a simulation, drawn from its seed.
+//! The faults that a simulation injects, chosen by its seed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,46 +9,47 @@ use serde::{Deserialize, Serialize};
 
 use super::run::TargetRole;
 
-/// One kind of fault.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SimFault {
-    /// A process is killed and started again: its peers' connections are reset.
+    /// A process is killed and restarted. Its peers' connections are reset.
     Kill,
-    /// A host loses its power: what was not synced is lost in part, its peers hear nothing.
+    /// A host loses power. Some unsynced data is lost, and its peers' connections are not reset.
     PowerCut,
-    /// All nodes are killed at once.
+    /// All nodes are killed simultaneously.
     KillAll,
-    /// All nodes lose their power at once.
+    /// All nodes lose power simultaneously.
     PowerCutAll,
-    /// One node is cut off, what is sent is lost.
+    /// One node is partitioned from the others, and messages are dropped.
     Isolate,
-    /// One node is cut off, what is sent arrives when that ends (as TCP sends it again, or after a pause).
+    /// One node is partitioned from the others, and messages are delivered when the partition ends, as after TCP
+    /// retransmission or a process pause.
     Delay,
-    /// One node does not hear the others, they hear it.
+    /// One node can send to the others but cannot receive from them.
     Deaf,
-    /// One node is not heard by the others, it hears them.
+    /// One node can receive from the others but cannot send to them.
     Mute,
-    /// Two nodes do not reach each other, the third reaches both.
+    /// Two nodes cannot reach each other, but the third can reach both.
     Bridge,
-    /// Messages are lost at random.
+    /// Messages are dropped at random.
     Loss,
-    /// Messages take long, and so arrive in another order on other connections.
+    /// Network latency is high, which reorders messages across connections.
     Slow,
-    /// Syncs take many times as long.
+    /// Syncs take many times longer than usual.
     SlowDisk,
-    /// Syncs stand still, as those of a cloud disk do at times.
+    /// Syncs stall, as they occasionally do on cloud disks.
     DiskPause,
-    /// Syncs fail: the node has to stop, and is started again.
+    /// Syncs fail, so the node has to stop and is then restarted.
     FailingDisk,
-    /// A client is cut off from one node, or from all.
+    /// A client is partitioned from one node or from all nodes.
     ClientCut,
-    /// A client's process is killed; another one begins in its place.
+    /// A client process is killed and replaced by a new one.
     ClientKill,
 }
 
 impl SimFault {
-    /// All of them.
+    /// Every kind of fault.
     pub const ALL: [Self; 16] = [
         Self::Kill,
         Self::PowerCut,
@@ -68,7 +69,7 @@ impl SimFault {
         Self::ClientKill,
     ];
 
-    /// Whom it can hit.
+    /// Returns the roles that this fault can target.
     #[must_use]
     pub fn target_roles(self) -> &'static [TargetRole] {
         match self {
@@ -78,14 +79,14 @@ impl SimFault {
         }
     }
 
-    /// Whether processes or machines end by it.
+    /// Returns whether this fault crashes nodes.
     pub(super) fn is_crash(self) -> bool {
         matches!(self, Self::Kill | Self::PowerCut | Self::KillAll | Self::PowerCutAll)
     }
 
-    /// For how long, in ms, a stream may stand still after a fault that loses messages without an end of their
-    /// connection: the simulated TCP does not send them again, so a keep-alive has to notice. Nodes send one each
-    /// second and wait two for an answer, clients each five and wait three.
+    /// Returns how long a stream may stall after a fault that drops messages without closing the connection, in ms.
+    /// Simulated TCP does not retransmit, so only a keep-alive detects the loss. Nodes send one every second with a 2 s
+    /// timeout, and clients every 5 s with a 3 s timeout.
     pub(super) fn detection_delay_ms(self) -> u64 {
         match self {
             Self::Isolate | Self::Deaf | Self::Mute | Self::Bridge => 3_000,
@@ -101,7 +102,7 @@ impl SimFault {
         }
     }
 
-    /// How often it is drawn, beside the others.
+    /// Returns the relative probability of this fault.
     fn weight(self) -> u32 {
         match self {
             Self::Kill | Self::PowerCut | Self::Isolate | Self::Delay => 6,
@@ -116,7 +117,6 @@ impl SimFault {
         }
     }
 
-    /// Draws one.
     pub(super) fn random_weighted(random: &mut StdRng) -> Self {
         let total: u32 = Self::ALL.into_iter().map(Self::weight).sum();
         let mut at = random.random_range(0..total);
@@ -129,10 +129,9 @@ impl SimFault {
         Self::Kill
     }
 
-    /// How long it lasts, in steps.
     pub(super) fn random_duration_steps(self, random: &mut StdRng) -> u64 {
         match self {
-            // Longer and shorter than leases.
+            // The range covers durations both shorter and longer than the lease TTLs.
             Self::Isolate | Self::Delay | Self::Deaf | Self::Mute | Self::Bridge => random.random_range(100..3_000),
             Self::Kill | Self::PowerCut | Self::KillAll | Self::PowerCutAll => random.random_range(20..1_500),
             Self::Loss | Self::Slow | Self::SlowDisk | Self::ClientCut => random.random_range(300..3_000),

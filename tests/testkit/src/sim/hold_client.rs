@@ -1,6 +1,7 @@
-//! A client of `Hold` whose requests are repeated, late and reordered, and which checks every promise in the answers.
+//! A `Hold` client that duplicates, delays and reorders its requests, and checks every guarantee in the responses.
 //!
-//! Each round has a lock of its own. A request without an answer is sent again to any node, so faults add more copies.
+//! Each round uses a separate lock. A request without a response is retried on a random node, so faults create
+//! additional duplicates.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,14 +23,13 @@ use super::monitor::Monitor;
 use crate::clock::Moment;
 use crate::workload::ConnectionPool;
 
-/// Name of the host.
 pub(super) const HOST_NAME: &str = "holder";
 
 const HOUR_MS: u64 = 3_600_000;
 const TTLS_MS: [u64; 3] = [300, 3_000, HOUR_MS];
-/// The longest that a queue position is promised for.
+/// The longest time for which a queue position is guaranteed.
 const QUEUE_POSITION_TTL_MS_MAX: u64 = 30_000;
-/// After so long, the cluster has forgotten a hold that ended.
+/// After this long, the cluster no longer has a record of an ended hold.
 const ENDED_HOLD_RETENTION_MS: u64 = 65_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -37,9 +37,9 @@ pub(super) struct HoldClient {
     connections: ConnectionPool,
     random: StdRng,
     monitor: Monitor,
-    /// Whether a request went unanswered in this round. A copy of it may arrive at any time.
+    /// Whether a request got no response in this round. Such a request may still arrive at any time.
     has_stray_requests: bool,
-    /// Each kind of problem is reported once.
+    /// The problems already reported, so that each is reported only once.
     reported_violations: BTreeSet<&'static str>,
 }
 
@@ -68,7 +68,7 @@ impl HoldClient {
         self.check(!is_held, "a hold that was released before its first request took a lock", "early");
     }
 
-    /// One hold waits behind another, which is then released.
+    /// Queues one hold behind another, and then releases the first.
     async fn run_round(&mut self, lock: &str) {
         let blocker = self.new_hold(lock, HOUR_MS);
         self.hold(&blocker).await;
@@ -103,7 +103,7 @@ impl HoldClient {
         self.end_hold(&newest).await;
     }
 
-    /// The requests of a hold in the order of their arrival, and the one with the greatest `send`.
+    /// Returns the requests of a hold in arrival order, and the request with the highest `send`.
     fn random_sends(&mut self, lock: &str) -> (Vec<v1::HoldRequest>, v1::HoldRequest) {
         let hold = self.new_hold(lock, 0);
         let count = self.random.random_range(2..=4);
@@ -140,7 +140,7 @@ impl HoldClient {
         sleep(Duration::from_millis(self.random.random_range(ms))).await;
     }
 
-    /// The answer, and when the request was sent that got it.
+    /// Sends a hold request. Returns the send time of the successful attempt and the resulting state.
     async fn hold(&mut self, request: &v1::HoldRequest) -> (Moment, State) {
         let call = async |channel| HoldServiceClient::new(channel).hold(request.clone()).await;
         let (sent, response) = self.call_with_retry(call).await;
@@ -159,7 +159,7 @@ impl HoldClient {
         self.call_with_retry(call).await.1.lock.unwrap_or_default()
     }
 
-    /// Makes a call through any node until one answers.
+    /// Retries a call on random nodes until it succeeds.
     async fn call_with_retry<T>(
         &mut self,
         call: impl AsyncFn(AuthChannel) -> Result<Response<T>, Status>,

@@ -1,4 +1,4 @@
-//! What runs on the simulated hosts: whole nodes, and clients at work.
+//! The programs that run on simulated hosts: complete nodes and workload clients.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,39 +21,38 @@ use crate::workload::{self, WireRecorder, WorkloadOptions};
 const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
 const HTTP_PORT: u16 = 7402;
-/// Between two tries of a client to reach any node.
+/// Delay between a client's attempts to connect to the cluster.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Name of a node's host.
+/// Returns the host name of a node.
 pub(super) fn node_name(id: u64) -> String {
     format!("node-{id}")
 }
 
-/// The node at an address.
 fn node_at_address(address: &str) -> Option<u64> {
     leasehold_platform::net::host_of(address).strip_prefix("node-")?.parse().ok()
 }
 
-/// Name of a client's host.
+/// Returns the host name of a client.
 pub(super) fn client_name(number: u32) -> String {
     format!("client-{number}")
 }
 
-/// Where clients reach a node.
+/// Returns the gRPC endpoint of a node.
 pub(super) fn endpoint(id: u64) -> String {
     format!("{}:{CLIENT_PORT}", node_name(id))
 }
 
-/// The address of a node's HTTP port.
 pub(super) fn http_address(id: u64) -> String {
     format!("{}:{HTTP_PORT}", node_name(id))
 }
 
-/// One node's part of a simulation.
+/// Everything needed to run one simulated node.
 #[derive(Clone)]
 pub(super) struct NodeHost {
     pub(super) id: u64,
-    /// The highest node in its settings. One that is not of the first may be new to the cluster.
+    /// The highest node number in this node's peer list. Higher than `INITIAL_NODES` for a node that joins the cluster
+    /// later.
     pub(super) highest_node: u64,
     pub(super) root_dir: PathBuf,
     pub(super) disk: SimDisk,
@@ -64,13 +63,13 @@ pub(super) struct NodeHost {
     pub(super) monitor: Monitor,
 }
 
-/// Where a node keeps what is a plain file.
+/// Returns the directory for a node's real, non-simulated files.
 pub(super) fn data_dir(root_dir: &Path, id: u64) -> PathBuf {
     root_dir.join(node_name(id))
 }
 
 impl NodeHost {
-    /// From start to stop.
+    /// Runs the node until it stops.
     pub(super) async fn run(self) -> turmoil::Result {
         let (id, monitor) = (self.id, self.monitor.clone());
         if let Err(problem) = self.serve().await {
@@ -115,7 +114,7 @@ impl NodeHost {
         let observer = monitor.wrap_observer(id, frontend.observer());
         let node = match Node::start(options, peers, observer).await.map_err(|error| stringify(&error)) {
             Ok(node) => node,
-            // Nor can a node start whose disk fails, when it has to cut its log back first (seed 265, 2026-12-17).
+            // A failing disk also prevents startup if the node first has to truncate its log (found by seed 265).
             Err(message) if message.contains("EIO") => {
                 monitor.log(format_args!("node {id} does not start: {message}"));
                 return Ok(());
@@ -132,7 +131,7 @@ impl NodeHost {
         monitor.log(format_args!("node {id} stops: {reason:?}"));
         match reason {
             StopReason::Shutdown | StopReason::LogConflict(_) => Ok(()),
-            // A node whose disk fails has to stop.
+            // A node is expected to stop when its disk fails.
             StopReason::Fatal(message) if message.contains("EIO") => Ok(()),
             StopReason::Identity(message) if message.contains("was re") && monitor.record_exit_if_expected(id) => {
                 Ok(())
@@ -142,12 +141,12 @@ impl NodeHost {
     }
 }
 
-/// One client's part of a simulation.
+/// Everything needed to run one simulated client.
 #[derive(Clone)]
 pub(super) struct ClientHost {
     pub(super) number: u32,
     pub(super) endpoints: Vec<String>,
-    /// The file with its token, if it has one.
+    /// The client's access token file, if any.
     pub(super) token_file: Option<PathBuf>,
     pub(super) clock: HostClock,
     pub(super) workload: WorkloadOptions,
@@ -157,7 +156,7 @@ pub(super) struct ClientHost {
 }
 
 impl ClientHost {
-    /// From connect to the end of the workload, recording into `wire`.
+    /// Connects and runs the workload until it is stopped, recording into `wire_recorder`.
     pub(super) async fn run(self, worker: u32, wire_recorder: Arc<WireRecorder>) -> turmoil::Result {
         self.monitor.log(format_args!("client {} starts as worker {worker}", self.number));
         while !self.stop.is_cancelled() {
@@ -166,7 +165,7 @@ impl ClientHost {
             options.dialer = net::dialer();
             options.connect_timeout = Duration::from_secs(1);
             options.call_timeout = Duration::from_secs(5);
-            // It is told of all nodes. What it would ask beside its work would make other runs of the known seeds.
+            // The client already has all endpoints. Discovery requests would change the runs of known seeds.
             options = workload::spread_over_nodes(options.without_discovery(), self.number);
             if let Some(file) = &self.token_file {
                 options = options.with_token_file(file)?;

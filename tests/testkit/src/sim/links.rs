@@ -1,30 +1,30 @@
-//! The state of every link between two hosts, from the faults that are in force.
+//! The state of each link between two hosts, derived from the active faults.
 
 use std::collections::BTreeMap;
 
 use turmoil::Sim;
 
-/// What becomes of messages between two hosts.
+/// How a faulty link treats messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LinkFault {
-    /// They arrive once the link is whole again.
+    /// Messages are delivered once the link is repaired.
     Delayed,
-    /// Those from the first host to the second one are lost.
+    /// Messages from the first host to the second are dropped.
     DropForward,
-    /// Those from the second host to the first one are lost.
+    /// Messages from the second host to the first are dropped.
     DropBackward,
-    /// They are lost.
+    /// Messages are dropped in both directions.
     Partitioned,
 }
 
-/// Names of two hosts, in order.
+/// Two host names in sorted order.
 pub(super) type HostPair = (String, String);
 
-/// All links that are not whole.
+/// All links that currently have a fault.
 #[derive(Debug, Default)]
 pub(super) struct LinkFaults(BTreeMap<HostPair, LinkFault>);
 
-/// The pair in order, and the state as that order sees it.
+/// Sorts the two hosts, and reverses the direction of the fault if they were swapped.
 pub(super) fn normalize_pair(a: &str, b: &str, link: LinkFault) -> (HostPair, LinkFault) {
     if a <= b {
         return ((a.to_owned(), b.to_owned()), link);
@@ -38,7 +38,7 @@ pub(super) fn normalize_pair(a: &str, b: &str, link: LinkFault) -> (HostPair, Li
 }
 
 impl LinkFaults {
-    /// Makes the links what `wanted` says; those that it does not name are whole.
+    /// Applies the `desired` faults and repairs all other links.
     pub(super) fn set(&mut self, sim: &Sim<'_>, desired: BTreeMap<HostPair, LinkFault>) {
         for (pair, link) in &self.0 {
             if desired.get(pair) != Some(link) {

@@ -1,4 +1,4 @@
-//! Changes of the members of a simulated cluster, one after the other, in the middle of all faults.
+//! Changes the membership of a simulated cluster, one change at a time, while faults are injected.
 
 use std::collections::BTreeMap;
 
@@ -12,38 +12,38 @@ use super::disk::CrashKind;
 use super::operator::{Operator, OperatorCommand};
 use super::world::{INITIAL_NODES, World};
 
-/// Steps between the end of one change and the next one.
+/// Steps between the end of one change and the start of the next.
 const CHANGE_INTERVAL_STEPS: std::ops::Range<u64> = 100..1_500;
-/// For so many steps a node is down that loses its data.
+/// How many steps a node stays down when its data is wiped or swapped.
 const DOWNTIME_STEPS: std::ops::Range<u64> = 20..1_000;
-/// The node that joins and is removed.
+/// The node that repeatedly joins and is removed.
 const EXTRA_NODE: u64 = INITIAL_NODES + 1;
 
-/// One kind of change.
+/// A kind of membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MembershipChange {
-    /// A node lost its data, and has joined again.
+    /// A node lost its data and rejoined.
     Rejoined,
-    /// A fourth node has joined.
+    /// A fourth node joined.
     Joined,
-    /// It was removed, and has noticed that.
+    /// The fourth node was removed and detected its removal.
     Removed,
-    /// Data that a node had lost came back in the place of those that it has, and were refused.
+    /// A node was restarted with the data it had lost earlier, and was rejected.
     StaleDataRejected,
-    /// An operator asked for another leader.
+    /// An operator requested a leadership transfer.
     LeadershipTransferred,
 }
 
-/// Makes the changes.
 pub(super) struct MembershipDriver {
     random: StdRng,
     operator: Operator,
     next_change_step: u64,
-    /// What is under way. With two nodes that join at once, what was acknowledged could be gone.
+    /// The current change and its node. Only one runs at a time, because acknowledged entries could be lost if two
+    /// nodes joined at once.
     in_progress: Option<(MembershipChange, u64)>,
     change_counts: BTreeMap<MembershipChange, u64>,
-    /// A majority has served, so the founding cannot be lost with one node.
+    /// Whether a majority has been ready, so that wiping one node cannot lose the bootstrap entry.
     is_bootstrapped: bool,
 }
 
@@ -63,17 +63,16 @@ impl MembershipDriver {
         }
     }
 
-    /// How many changes of each kind were made.
+    /// Returns the number of changes made, by kind.
     pub(super) fn change_counts(&self) -> BTreeMap<MembershipChange, u64> {
         self.change_counts.clone()
     }
 
-    /// Whether nothing is under way.
     pub(super) fn is_idle(&self) -> bool {
         self.in_progress.is_none()
     }
 
-    /// Sees how far a change is, and ends it if it is done.
+    /// Checks on the current change, and finalizes it if it has completed.
     pub(super) fn poll_change(&mut self, world: &mut World<'_>, step: u64) {
         let Some((change, node)) = self.in_progress else { return };
         let is_done = match change {
@@ -102,13 +101,12 @@ impl MembershipDriver {
         self.next_change_step = step + self.random.random_range(CHANGE_INTERVAL_STEPS);
     }
 
-    /// Begins the next change when its time has come.
     pub(super) fn begin_change_if_due(&mut self, world: &mut World<'_>, step: u64) {
         if step < self.next_change_step || self.in_progress.is_some() || world.monitor.leaders().is_empty() {
             return;
         }
-        // Without a founding there is nothing that a node could join. It is lost for good with the disk of the node that
-        // founded the cluster, as long as no other one has it (seed 5046).
+        // A node can only join a bootstrapped cluster. Until the bootstrap entry is replicated, wiping the node that
+        // wrote it loses it permanently (found by seed 5046).
         let is_ready = |id: &u64| world.monitor.node(*id).is_some_and(|node| node.readiness() == Readiness::Ready);
         self.is_bootstrapped |= 2 * world.nodes.keys().filter(|id| is_ready(id)).count() > world.nodes.len();
         if !self.is_bootstrapped {

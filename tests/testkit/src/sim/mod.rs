@@ -1,10 +1,10 @@
-//! Deterministic simulation of whole nodes: the real frontend, consensus and state machine, and real clients, on one
-//! thread with simulated network, disks and clocks. One seed is one run, the same every time.
+//! Deterministic simulation of complete nodes. The real frontend, consensus layer, state machine and clients run on one
+//! thread with a simulated network, disks and clocks. A seed always produces the same run.
 //!
-//! What is real: everything from the client's guard to the state machine, tonic and HTTP/2, openraft, the group commit
-//! and the mark of the log store, checkpoints and snapshots. What is simulated: TCP (turmoil), the files of the
-//! write-ahead log and of the checkpoint ([`disk`](self)), clocks, randomness. Identity and snapshot files are real
-//! files in a temporary folder.
+//! Everything from the client's guard to the state machine is real, including tonic and HTTP/2, openraft, the log
+//! store's group commit and commit marker, checkpoints and snapshots. TCP (turmoil), the files of the write-ahead log
+//! and the checkpoint ([`disk`](self)), clocks and randomness are simulated. Identity and snapshot files are real files
+//! in a temporary directory.
 
 mod access;
 mod clock;

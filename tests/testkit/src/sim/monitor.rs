@@ -1,4 +1,4 @@
-//! What the hosts of one simulation share with whoever watches them: the trace, and what must hold at every step.
+//! State shared by all hosts and the simulation driver: the trace, and the invariants that are checked at every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,10 +9,10 @@ use leasehold_state_machine::{Event, StateMachine};
 
 use super::clock;
 
-/// Violations after which no more are kept.
+/// Violations beyond this number appear only in the trace.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Everything that happened, in order; two runs of one seed are the same here to the byte.
+/// All events in order. Two runs of the same seed produce byte-identical traces.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
     lines: String,
@@ -21,7 +21,7 @@ pub(super) struct Trace {
 impl Trace {
     fn write_line(&mut self, message: fmt::Arguments<'_>) {
         use fmt::Write as _;
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.lines, "{:>9} {message}", clock::elapsed().as_micros());
     }
 }
@@ -30,16 +30,16 @@ impl Trace {
 struct MonitorState {
     trace: Trace,
     violations: Vec<String>,
-    /// State hash, log time and first node by log index.
+    /// State hash and log time by log index.
     states_by_index: BTreeMap<u64, (u128, u64)>,
-    /// Terms of the entries that were applied.
+    /// Terms of the applied entries.
     terms: BTreeSet<u64>,
-    /// The last index that each node told of in its present life.
+    /// The last index that each node applied since it last started.
     last_applied: BTreeMap<u64, u64>,
     nodes: BTreeMap<u64, Node>,
-    /// An older copy of a data folder is put back: from here on, nodes may rightly have different states.
+    /// Set for the rollback scenario, in which node states may legitimately diverge.
     allows_divergence: bool,
-    /// Nodes that are removed or have a replaced folder, and whether they have noticed it.
+    /// Nodes that were removed or given a stale data directory, and whether each has exited.
     expected_exits: BTreeMap<u64, bool>,
 }
 
@@ -72,17 +72,17 @@ impl Monitor {
         self.inner().trace.lines.clone()
     }
 
-    /// From here on, nodes may rightly have different states after the same index.
+    /// Stops comparing node states, which may legitimately differ at the same index from now on.
     pub(super) fn allow_divergence(&self) {
         self.inner().allows_divergence = true;
     }
 
-    /// The hash after this log index, and log time, where some node told it.
+    /// Returns the state hash and log time after this index, if any node reported them.
     pub(super) fn state_after(&self, index: u64) -> Option<(u128, u64)> {
         self.inner().states_by_index.get(&index).copied()
     }
 
-    /// In how many terms a leader wrote entries.
+    /// Returns the number of terms in which a leader wrote entries.
     pub(super) fn terms(&self) -> usize {
         self.inner().terms.len()
     }
@@ -97,12 +97,12 @@ impl Monitor {
         inner.last_applied.remove(&id);
     }
 
-    /// The folder of this node is no longer a member. It may stop because of that.
+    /// Allows a node to exit because its data directory no longer belongs to a member.
     pub(super) fn expect_exit(&self, id: u64) {
         self.inner().expected_exits.insert(id, false);
     }
 
-    /// Notes that a node has stopped because it is no member. Returns false if it is one.
+    /// Records that a node exited because it is not a member. Returns false if that exit was not expected.
     pub(super) fn record_exit_if_expected(&self, id: u64) -> bool {
         self.inner().expected_exits.get_mut(&id).map(|has_exited| *has_exited = true).is_some()
     }
@@ -111,7 +111,7 @@ impl Monitor {
         self.inner().expected_exits.get(&id) == Some(&true)
     }
 
-    /// This node has a folder of its own again.
+    /// Call this when the node has a valid data directory again.
     pub(super) fn clear_expected_exit(&self, id: u64) {
         self.inner().expected_exits.remove(&id);
     }
@@ -120,18 +120,18 @@ impl Monitor {
         self.inner().nodes.get(&id).cloned()
     }
 
-    /// Who leads, by what the nodes themselves say.
+    /// Returns the nodes that consider themselves the leader.
     pub(super) fn leaders(&self) -> Vec<u64> {
         let nodes: Vec<(u64, Node)> = self.inner().nodes.iter().map(|(id, node)| (*id, node.clone())).collect();
         nodes.iter().filter(|(id, node)| *node.leader().borrow() == Some(*id)).map(|(id, _)| *id).collect()
     }
 
-    /// Puts itself between a node and whoever hears what it applies.
+    /// Wraps a node's apply observer so that the monitor sees every applied state.
     pub(super) fn wrap_observer(&self, id: u64, inner: Arc<dyn ApplyObserver>) -> Arc<dyn ApplyObserver> {
         Arc::new(MonitoringObserver { id, monitor: self.clone(), inner })
     }
 
-    /// A node's state after an entry: all nodes come to the same, and log time does not go back.
+    /// Checks a node's state after an entry: it must match the other nodes, and log time must not decrease.
     fn check_applied_state(&self, id: u64, state: &StateMachine) {
         let Some(entry) = state.applied() else { return };
         let index = entry.index;

@@ -1,4 +1,4 @@
-//! The simulated network, as nodes and clients see it.
+//! The simulated network used by nodes and clients.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -16,11 +16,12 @@ use turmoil::net::{TcpListener, TcpStream};
 use super::dns::SimResolver;
 use super::{access, operator};
 
-/// The pause before a kernel sends the first message of a connection again. Each further one is twice as long.
+/// The kernel's delay before it first retransmits a SYN. The delay doubles with each retry.
 const SYN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 thread_local! {
-    /// Where processes listen now, by the address that others dial. All hosts of a simulation run on one thread.
+    /// The addresses that currently have a listener, in the form that clients dial. Thread-local because all hosts of a
+    /// simulation run on one thread.
     static LISTENING_ADDRESSES: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
@@ -29,7 +30,7 @@ struct SimListener {
     address: String,
 }
 
-/// Binds a port of the current host, which has this name.
+/// Binds a port on the current host, whose name must be `host`.
 pub(super) async fn listen(host: &str, port: u16) -> io::Result<Listener> {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
     let address = format!("{host}:{port}");
@@ -62,24 +63,24 @@ impl Accept for SimListener {
     }
 }
 
-/// The round trip from this process to an address.
+/// Returns the round-trip time from this process to an address.
 type RoundTripFn = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
 
 pub(super) struct SimNetwork(AddressCache, RoundTripFn);
 
 impl SimNetwork {
-    /// For a client that needs plain byte streams, at the same site as the nodes.
+    /// Creates a network for a client that needs plain byte streams and is at the same site as the nodes.
     pub(super) fn local() -> Self {
         Self(AddressCache::new(Arc::new(SimResolver)), Arc::new(|_| Duration::ZERO))
     }
 }
 
-/// Dials hosts by their name, and remembers their addresses as one process does.
+/// Returns a dialer that resolves host names and has its own address cache, like a real process.
 pub(super) fn dialer() -> Dialer {
     dialer_with_latency(Arc::new(|_| Duration::ZERO))
 }
 
-/// The same, and setting up a connection takes three round trips, as TCP and TLS 1.2 do.
+/// Like `dialer`, but connecting takes three round trips, as with TCP and TLS 1.2.
 pub(super) fn dialer_with_latency(round_trip: RoundTripFn) -> Dialer {
     let hosts = AddressCache::new(Arc::new(SimResolver));
     Dialer::new(Arc::new(SimNetwork(hosts.clone(), round_trip))).with_hosts(hosts)
@@ -97,8 +98,8 @@ async fn connect_with_retry(to: SocketAddr, address: &str, round_trip: Duration)
             Ok(stream) => return Ok(Box::new(stream) as Box<dyn ByteStream>),
             Err(refused) => refused,
         };
-        // The simulated network says so, too, of a message that it has lost. Nobody refuses where somebody listens, so
-        // this one hears nothing, and its kernel asks again.
+        // turmoil also reports a lost SYN as a refused connection. If the address has a listener, a real client would
+        // get no reply and its kernel would retransmit.
         if !LISTENING_ADDRESSES.with_borrow(|open| open.contains(address)) {
             return Err(refused);
         }
@@ -113,7 +114,7 @@ impl Dial for SimNetwork {
         async move { hosts.connect(&address, |to| connect_with_retry(to, &address, round_trip)).await }.boxed()
     }
 
-    /// Nobody reads or writes between simulated hosts.
+    /// Simulated traffic cannot be intercepted or modified, so it counts as encrypted.
     fn is_encrypted(&self) -> bool {
         true
     }

@@ -1,5 +1,4 @@
-//! The person who runs the cluster of a simulation: removes a node, or makes another one the leader, by the calls that
-//! the command line makes.
+//! A simulated operator, which removes nodes and transfers leadership using the same calls as the CLI.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,22 +11,20 @@ use super::monitor::Monitor;
 use super::net;
 use super::world::INITIAL_NODES;
 
-/// Between two looks for an order, and before a call is made again.
+/// Delay between polls for a command, and between retries.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Name of the host.
 pub(super) const HOST_NAME: &str = "operator";
 
-/// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OperatorCommand {
-    /// Until it is done, whatever hinders it.
+    /// Retried until it succeeds.
     RemoveNode(u64),
-    /// Once. Without a node, to the best follower.
+    /// Attempted once. `None` transfers leadership to the best follower.
     TransferLeadership(Option<u64>),
 }
 
-/// Takes one order after the other. Cheap to clone.
+/// Executes one command at a time. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Operator(Arc<Mutex<Option<OperatorCommand>>>);
 
@@ -40,7 +37,7 @@ impl Operator {
         *self.pending_command() = Some(command);
     }
 
-    /// Whether the last order is done.
+    /// Returns whether the last command has completed.
     pub(super) fn is_idle(&self) -> bool {
         self.pending_command().is_none()
     }

@@ -1,4 +1,4 @@
-//! Somebody who reads with a token that is being taken away, at all nodes at once.
+//! A client that reads from all nodes concurrently with an access token that is being revoked.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,20 +13,18 @@ use super::host::endpoint;
 use super::monitor::Monitor;
 use super::world::INITIAL_NODES;
 
-/// Before it asks again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The reason of a node that says that nobody has a token.
+/// The error reason for an access token that belongs to no principal.
 const REASON_TOKEN_UNKNOWN: &str = "TOKEN_UNKNOWN";
 
-/// Name of the host.
 pub(super) const HOST_NAME: &str = "outcast";
 
-/// Goes on with one token after the other. Cheap to clone.
+/// Probes with one token at a time. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct RevocationProbe(Arc<Mutex<Option<AccessToken>>>);
 
 impl RevocationProbe {
-    /// From now on it has this token, or none.
+    /// Sets the token to probe with. `None` pauses the probe.
     pub(super) fn set_token(&self, token: Option<AccessToken>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = token;
     }
@@ -57,7 +55,7 @@ impl RevocationProbe {
     }
 }
 
-/// Once one node has said that nobody has the token, no other one may serve it.
+/// Checks that once one node has rejected the token as unknown, no node accepts it.
 async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monitor: &Monitor) {
     let is_rejected = Cell::new(false);
     let read_at = |id| {

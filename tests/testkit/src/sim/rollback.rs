@@ -1,7 +1,7 @@
-//! Older copies of data folders are put back, after everything else is over and judged.
+//! Rolls data directories back to older copies, after the rest of the run has finished and been checked.
 //!
-//! What was granted since the copy can be granted again: nobody can prevent that. But tokens have to rise all the same,
-//! and once all nodes are back, they have to agree and serve.
+//! Locks granted since the copy was made may be granted again, which cannot be prevented. Fencing tokens must still
+//! increase, and once all nodes are back they must converge and serve requests.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,22 +23,20 @@ use crate::checker::{Recovery, Report, check_progress};
 use crate::clock::Moment;
 use crate::token_audit::{TokenAudit, acquire_token};
 
-/// Name of the host.
 const HOST_NAME: &str = "auditor";
-/// Grants before the next thing happens.
 const GRANTS_PER_PHASE: std::ops::Range<u64> = 1..30;
-/// For so many steps the nodes that are up may try to go on without the last one.
+/// How many steps the majority runs before the remaining nodes are started.
 const MAJORITY_ONLY_STEPS: std::ops::Range<u64> = 1..8_000;
-/// How long it takes to put a copy back. Clocks are right to less than that.
+/// How long a rollback takes. This exceeds the error of the clocks.
 const DOWNTIME_STEPS: std::ops::Range<u64> = 100..3_000;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Takes one lock after the other, and compares the tokens. Cheap to clone.
+/// Acquires one lock after another and checks that the tokens increase. Cheap to clone.
 #[derive(Clone, Default)]
 struct TokenAuditor(Arc<Mutex<(TokenAudit, bool)>>);
 
 impl TokenAuditor {
-    /// With whether it is to end.
+    /// Locks the audit state and the stop flag.
     fn state(&self) -> MutexGuard<'_, (TokenAudit, bool)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -64,7 +62,7 @@ impl TokenAuditor {
 }
 
 impl SimRun<'_> {
-    /// Puts older copies back, on one node or on all.
+    /// Rolls back one node or all nodes, and checks the recovery.
     pub(super) fn run_rollback_scenario(&mut self, seed: u64) -> Result<()> {
         let mut random = StdRng::seed_from_u64(seed.swap_bytes());
         if !self.world.can_roll_back() {
@@ -112,7 +110,7 @@ impl SimRun<'_> {
                     self.world.crash_node(*id, CrashKind::ProcessKill, u64::MAX);
                 }
                 self.world.roll_back_node(rolled_back)?;
-                // A majority, of which nobody knows the last grants.
+                // Start a majority in which no node has the latest grants.
                 let (first, last) = nodes.split_at(nodes.len() / 2 + 1);
                 for _ in 0..random.random_range(DOWNTIME_STEPS) {
                     self.step()?;
@@ -135,7 +133,7 @@ impl SimRun<'_> {
         }
     }
 
-    /// Goes on until so many more locks were taken.
+    /// Steps the simulation until the auditor has received `grants` more grants.
     fn run_until_granted(&mut self, auditor: &TokenAuditor, grants: u64, phase: &str) -> Result<()> {
         let (since, goal) = (Moment::now(), auditor.grants() + grants);
         while auditor.grants() < goal {
@@ -150,7 +148,7 @@ impl SimRun<'_> {
         Ok(())
     }
 
-    /// All nodes are back: they serve, and come to agree.
+    /// Checks that, with all nodes back, the cluster grants locks and converges.
     fn check_rollback_recovery(&mut self, auditor: &TokenAuditor) -> Result<()> {
         let healed_at = Moment::now();
         let is_ready =

@@ -1,4 +1,4 @@
-//! One seed from start to verdict.
+//! Runs one seed from setup to verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -26,62 +26,63 @@ use crate::chaos::phase::Phase;
 use crate::checker::{Recovery, Report, check_progress};
 use crate::clock::Moment;
 
-/// After the faults everything has to work again within so long: clients get grants, let go of what they hold, and the
-/// nodes agree.
+/// Time limit for recovery after the faults end: clients must receive grants and release their locks, and the nodes
+/// must converge.
 const HEAL_MS_MAX: u64 = 30_000;
-/// Grants that show that it does.
+/// Number of grants required to show that the cluster has recovered.
 const GRANTS_AFTER_HEAL: u64 = 20;
-/// Steps between two faults, on average: drawn for each seed, so that some are calm enough for long queues and others
-/// are not.
+/// Range of the mean number of steps between faults. Each seed picks its own mean, so that some runs are calm enough
+/// for long queues to form.
 const FAULT_INTERVAL_STEPS: std::ops::Range<u64> = 300..2_500;
-/// Longest way of a message while the network is slow, in ms: drawn below this.
+/// Upper bound (exclusive) on the message latency of a slow network, in ms.
 const SLOW_NETWORK_LATENCY_MS_MAX: u64 = 200;
-/// How many times as long a sync of a slow disk takes.
+/// Multiplier for the sync latency of a slow disk.
 const SLOW_DISK_FACTOR: std::ops::Range<u32> = 10..100;
-/// So long before half of all crashes the same disks become slow: a crash between syncs of a few ms finds hardly
-/// anything unsynced.
+/// In half of all crashes, the affected disks become slow this many steps beforehand. With syncs of a few ms, a crash
+/// would otherwise rarely find unsynced data.
 const SLOW_DISK_BEFORE_CRASH_STEPS: std::ops::Range<u64> = 20..600;
 
-/// What is simulated.
+/// The parameters of a simulation.
 #[derive(Debug, Clone)]
 pub struct SimOptions {
-    /// What everything follows from.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Steps of one millisecond with faults; healing comes after them.
+    /// Number of 1 ms steps with faults. Recovery follows these steps.
     pub steps: u64,
-    /// Concurrent clients.
+    /// Number of concurrent clients.
     pub clients: u32,
-    /// How far clocks may be from true time, in parts per million. Twice as much lies between two of them: above half
-    /// of the product's bound C4 breaks, which shows that the check can fail.
+    /// Maximum drift of a clock from true time, in parts per million. Two clocks can differ by twice this. A value
+    /// above half of the server's drift limit violates C4, which shows that the check can fail.
     pub clock_ppm: u32,
-    /// Disks report syncs that they did not do: what was acknowledged is lost, which shows that that is noticed.
+    /// Whether disks acknowledge syncs without performing them. This loses acknowledged writes, which shows that such
+    /// losses are detected.
     pub lying_disks: bool,
-    /// Faults that do not come about where they are drawn: until then all is as with them. What is found with a fault
-    /// and not without it is what the fault is there for.
+    /// Faults that are skipped when they are chosen. The run is otherwise identical up to that point, so comparing runs
+    /// shows which bugs only that fault finds.
     pub without_faults: BTreeSet<SimFault>,
-    /// Each fault that is drawn is this one.
+    /// If set, replaces every chosen fault.
     pub only_fault: Option<SimFault>,
-    /// The members stay as they are. Otherwise nodes lose their data and join again, a fourth one joins and is removed,
-    /// and the leadership is transferred. These changes are drawn apart from the faults.
+    /// Disables membership changes. Otherwise nodes lose their data and rejoin, a fourth node joins and is removed, and
+    /// leadership is transferred. These changes are chosen independently of the faults.
     pub fixed_members: bool,
-    /// The format level of the cluster. None: drawn from the seed.
+    /// The format level of the cluster. If `None`, the seed determines it.
     pub level: Option<u32>,
-    /// The round trip between sites. None: drawn from the seed.
+    /// The round-trip time between sites. If `None`, the seed determines it.
     pub round_trip_ms: Option<u64>,
-    /// Always run WebSocket clients, and therefore no access tokens. False: depends on the seed.
+    /// Forces WebSocket clients, which rules out access tokens. If false, the seed determines whether they run.
     pub websocket: bool,
 }
 
 impl SimOptions {
-    /// Whether older copies of data folders are put back at the end.
+    /// Returns whether the run ends with a data directory rollback.
     pub(super) fn includes_rollback(&self) -> bool {
         self.seed.is_multiple_of(3)
     }
 
-    /// Half of the product's `drift_max`, so that two clocks are never further apart than that.
+    /// Half of the server's `drift-max`, so that no two clocks drift apart faster than that limit.
     pub const CLOCK_PPM_DEFAULT: u32 = 500;
 
-    /// The usual clients, clocks and disks.
+    /// Creates options with the default clients, clocks and disks.
     #[must_use]
     pub fn new(seed: u64, steps: u64) -> Self {
         Self {
@@ -100,13 +101,13 @@ impl SimOptions {
     }
 }
 
-/// What a node was when it was hit.
+/// The role of a fault's target at the time of injection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TargetRole {
-    /// It led.
+    /// The leader.
     Leader,
-    /// It followed, or stood for election.
+    /// A follower or candidate.
     Follower,
     /// All nodes, or the network between them.
     Cluster,
@@ -114,17 +115,17 @@ pub enum TargetRole {
     Client,
 }
 
-/// One fault that was brought about.
+/// The kind and target of an injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InjectedFault {
-    /// What.
+    /// The kind of fault.
     pub fault: SimFault,
-    /// Whom it hit.
+    /// The role of the target.
     pub role: TargetRole,
 }
 
 impl InjectedFault {
-    /// All that can be.
+    /// Returns every possible combination of fault and role.
     pub fn all() -> impl Iterator<Item = Self> {
         SimFault::ALL
             .into_iter()
@@ -132,40 +133,40 @@ impl InjectedFault {
     }
 }
 
-/// What came of a seed.
+/// The result of simulating one seed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SimOutcome {
     /// The seed.
     pub seed: u64,
-    /// What did not hold.
+    /// The invariant violations found.
     pub violations: Vec<String>,
-    /// Digest of everything that happened: equal for two runs of one seed.
+    /// Hash of the trace. Two runs of the same seed must have the same digest.
     pub digest: u64,
-    /// Faults that were brought about.
+    /// The injected faults, in order.
     pub injected_faults: Vec<InjectedFault>,
-    /// Changes of the members that were made.
+    /// Number of membership changes, by kind.
     pub membership_changes: BTreeMap<MembershipChange, u64>,
-    /// Changes of who may use the cluster. None where it takes all.
+    /// Number of access changes, by kind. Empty if the run did not use access tokens.
     pub access_changes: BTreeMap<AccessChangeKind, u64>,
-    /// What happened to WebSocket clients. Empty if the run had none.
+    /// Number of WebSocket client events, by kind. Empty if the run had no such clients.
     pub websocket_events: BTreeMap<WebSocketEvent, u64>,
-    /// What locks were in the middle of when the faults were brought about.
+    /// The phases that locks were in when each fault was injected.
     pub coverage_cells: Vec<(InjectedFault, Phase)>,
-    /// Steps in all.
+    /// Total number of steps.
     pub steps: u64,
-    /// Calls that clients made.
+    /// Number of records in the client history.
     pub calls: usize,
-    /// Grants that they were told of.
+    /// Number of grants that clients received.
     pub grants: u64,
     /// The last log index.
     pub entries: u64,
-    /// Syncs of all disks.
+    /// Total number of syncs on all disks.
     pub syncs: u64,
-    /// Terms in which a leader wrote entries.
+    /// Number of terms in which a leader wrote entries.
     pub terms: usize,
 }
 
-/// A fault that was drawn and has yet to come about.
+/// A fault that was chosen but not yet injected.
 #[derive(Debug, Clone, Copy)]
 struct ScheduledFault {
     start_step: u64,
@@ -176,12 +177,12 @@ struct ScheduledFault {
     duration_steps: u64,
 }
 
-/// A fault in force.
 struct ActiveFault {
     fault: SimFault,
     node: u64,
     client: u32,
-    /// For a client: all nodes, not only `node`. For links: whether messages are lost, not held.
+    /// Selects the stronger variant of a fault: `ClientCut` affects all nodes instead of only `node`, `Bridge` drops
+    /// messages instead of delaying them, and `Delay` also affects client traffic.
     is_severe: bool,
     end_step: u64,
     record_index: usize,
@@ -193,7 +194,7 @@ pub(super) struct SimRun<'a> {
     only_fault: Option<SimFault>,
     random: StdRng,
     pub(super) step: u64,
-    /// Longer between distant sites, where a node that rejoins needs dozens of round trips.
+    /// Longer with distant sites, because a rejoining node needs dozens of round trips.
     pub(super) heal_timeout: Duration,
     mean_fault_interval: u64,
     next_fault_step: u64,
@@ -204,7 +205,7 @@ pub(super) struct SimRun<'a> {
     pub(super) injected_faults: Vec<InjectedFault>,
 }
 
-/// Simulates one seed. Everything that happened is written to `trace`, where one is given.
+/// Simulates one seed. If `trace` is given, writes the full trace to that file.
 pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     let _simulation = Simulation::start(options.seed);
     clock::set_elapsed(Duration::ZERO);
@@ -263,7 +264,7 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     })
 }
 
-/// In memory where the machine has such a folder: a sync of a real disk would be the slowest thing in a simulation.
+/// Creates the directory in memory if possible, because syncing a real disk would dominate the run time.
 fn temp_dir() -> Result<tempfile::TempDir> {
     let memory = Path::new("/dev/shm");
     let mut builder = tempfile::Builder::new();
@@ -277,7 +278,7 @@ impl SimRun<'_> {
         self.step += 1;
         clock::set_elapsed(self.world.sim.elapsed());
         for id in self.world.unexpectedly_stopped_nodes() {
-            // Its disk failed, or (and then that was told already) it could not run.
+            // Either the node's disk failed, or it could not run and a violation was already recorded.
             let until = self.step + self.random.random_range(50..1_000);
             self.world.crash_node(id, CrashKind::PowerLoss, until);
         }
@@ -311,12 +312,11 @@ impl SimRun<'_> {
         Ok(())
     }
 
-    /// Those that belong to the cluster now.
     fn member_nodes(&self) -> Vec<u64> {
         self.world.nodes.keys().copied().collect()
     }
 
-    /// A leader half of the time, where there is one.
+    /// Picks the leader half of the time, if there is one, and otherwise a random node.
     fn pick_node(&mut self) -> u64 {
         let leader = self.world.monitor.leaders().first().copied();
         match leader.filter(|_| self.random.random()) {
@@ -329,7 +329,7 @@ impl SimRun<'_> {
         }
     }
 
-    /// Draws a fault. It comes about at once, or after a time in which disks are slow.
+    /// Chooses a fault and schedules it, either immediately or after a period of slow disks.
     fn schedule_fault(&mut self) {
         let drawn = SimFault::random_weighted(&mut self.random);
         let fault = self.only_fault.unwrap_or(drawn);
@@ -387,7 +387,7 @@ impl SimRun<'_> {
             SimFault::PowerCutAll => {
                 self.apply_link_faults();
                 for id in all {
-                    // They come back one after the other.
+                    // Stagger the restarts.
                     let end_step = end_step + self.random.random_range(0..300);
                     self.world.crash_node(id, CrashKind::PowerLoss, end_step);
                 }
@@ -436,7 +436,7 @@ impl SimRun<'_> {
         self.apply_link_faults();
     }
 
-    /// Makes the links what the faults in force say; the worst counts.
+    /// Derives the state of each link from the active faults. The most severe fault on a link wins.
     fn apply_link_faults(&mut self) {
         let mut desired: BTreeMap<HostPair, LinkFault> = BTreeMap::new();
         let nodes = self.member_nodes();
@@ -456,7 +456,7 @@ impl SimRun<'_> {
             let node = node_name(active.node);
             let others: Vec<String> = nodes.iter().copied().filter(|id| *id != active.node).map(node_name).collect();
             match active.fault {
-                // Its peers do not hear that it is gone.
+                // Partition the node so that its peers receive no connection reset.
                 SimFault::PowerCut => {
                     others.iter().chain(&clients).for_each(|other| add_fault(&node, other, LinkFault::Partitioned))
                 }
@@ -470,7 +470,7 @@ impl SimRun<'_> {
                 }
                 SimFault::Isolate => others.iter().for_each(|other| add_fault(&node, other, LinkFault::Partitioned)),
                 SimFault::Delay => {
-                    // As if it stood still: the clients, too, wait for it, in half of the cases.
+                    // In half of the cases, delay client traffic too, as if the process were paused.
                     let clients = clients.iter().filter(|_| active.is_severe);
                     others.iter().chain(clients).for_each(|other| add_fault(&node, other, LinkFault::Delayed));
                 }
@@ -496,7 +496,8 @@ impl SimRun<'_> {
         self.world.set_link_faults(desired);
     }
 
-    /// Ends all faults; then clients get grants again, let go, and the nodes agree, or `heal_timeout` is over (C13).
+    /// Ends all faults, then runs until clients receive grants again and release their locks and the nodes converge, or
+    /// until `heal_timeout` passes (C13).
     fn heal(&mut self) -> Result<Recovery> {
         self.world.monitor.log(format_args!("the faults end"));
         self.end_faults(|_, _| true);
@@ -533,7 +534,7 @@ impl SimRun<'_> {
         Ok(recovery(&self.world))
     }
 
-    /// Goes on until the last change of the members is done.
+    /// Steps the simulation until the last membership change has completed.
     fn wait_for_membership_change(&mut self, healed: Moment) -> Result<()> {
         while self.membership.as_ref().is_some_and(|membership| !membership.is_idle()) {
             if healed.elapsed() > self.heal_timeout {
@@ -548,7 +549,8 @@ impl SimRun<'_> {
         Ok(())
     }
 
-    /// Goes on until this is done; when the time for healing is over, a little longer than it, so that this is seen.
+    /// Steps the simulation until `done` returns true or `heal_timeout` is exceeded. On timeout it stops just past the
+    /// limit, so that the progress check fails.
     fn step_until(
         &mut self,
         healed: Moment,

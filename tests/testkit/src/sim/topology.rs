@@ -1,4 +1,4 @@
-//! The distances between the nodes of a simulation, and the settings that go with them.
+//! The latencies between simulated nodes, and the settings that depend on them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,23 +15,23 @@ use super::world::INITIAL_NODES;
 const ROUND_TRIP_MS_MAX: u64 = 300;
 /// The largest extra delay of a message, in percent of its base delay. Most messages get a fifth of it.
 const JITTER_PERCENT: Range<u32> = 0..50;
-/// Keeps these draws independent of all others.
+/// Keeps these random choices independent of all others.
 const SEED_MASK: u64 = 0x5173_5173_5173_5173;
 
-/// Clients are near every node.
+/// The placement of nodes at sites. Clients are close to every node.
 #[derive(Debug, Clone)]
 pub(super) struct Topology {
-    /// Between nodes at different sites. Zero if all nodes are at one site.
+    /// Round-trip time between nodes at different sites. Zero if there is only one site.
     pub(super) round_trip: Duration,
     jitter_percent: u32,
     /// The site of each initial node. Further nodes repeat the pattern.
     node_sites: [u8; INITIAL_NODES as usize],
-    /// The node with a leader priority.
+    /// The node with a raised leader priority, if any.
     pub(super) preferred_leader: Option<u64>,
 }
 
 impl Topology {
-    /// Without a given round trip, a third of the seeds have several sites.
+    /// Chooses a topology. Unless a round-trip time is given, a third of the seeds use multiple sites.
     pub(super) fn from_seed(seed: u64, round_trip_ms: Option<u64>) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ SEED_MASK);
         let drawn = *[random.random_range(10..ROUND_TRIP_MS_MAX), ROUND_TRIP_MS_MAX].choose(&mut random).unwrap_or(&0);
@@ -44,18 +44,18 @@ impl Topology {
         }
     }
 
-    /// The longest round trip between sites, with jitter.
+    /// Returns the longest round-trip time between sites, including jitter.
     pub(super) fn round_trip_max_ms(&self) -> u64 {
         u64::try_from(self.round_trip.as_millis()).unwrap_or(u64::MAX) * u64::from(100 + self.jitter_percent) / 100
     }
 
-    /// Lengthens a number of steps, up to twice at the longest round trip. Otherwise most faults would hit a distant
+    /// Scales a number of steps by up to 2 at the longest round-trip time. Otherwise most faults would hit a multi-site
     /// cluster before it has bootstrapped or recovered.
     pub(super) fn scale_steps(&self, steps: u64) -> u64 {
         steps + steps * u64::try_from(self.round_trip.as_millis()).unwrap_or(0) / ROUND_TRIP_MS_MAX
     }
 
-    /// The round trip between two nodes, without jitter.
+    /// Returns the round-trip time between two nodes, excluding jitter.
     pub(super) fn round_trip_between(&self, a: u64, b: u64) -> Duration {
         let site = |id: u64| self.node_sites[((id - 1) % INITIAL_NODES) as usize];
         if site(a) == site(b) { Duration::ZERO } else { self.round_trip }

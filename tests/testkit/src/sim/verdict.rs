@@ -1,4 +1,4 @@
-//! What a simulated run has come to.
+//! Collects and checks the results of a simulated run.
 
 use std::path::Path;
 
@@ -16,19 +16,19 @@ use crate::checker::{CheckerInput, Recovery, TimingBounds, check, check_progress
 use crate::dump::NodeLog;
 use crate::history::History;
 
-/// A fault hits what a lock goes through within this of its beginning, in ms.
+/// A fault covers the lock phases that occur within this many ms of its start.
 const COVERAGE_WINDOW_MS: u64 = 20;
-/// While members change, whoever waits may be told of the grant so late, in ms. Most clients wait longer.
+/// Maximum delay of a grant notification in runs with membership changes, in ms. Most clients wait longer than this.
 const JOINING_NOTIFICATION_SLACK_MS: u64 = 4_000;
-/// An expiry is committed, and then reaches the node of the waiter.
+/// One round trip to commit an expiry, and one for it to reach the waiter's node.
 const ROUND_TRIPS_PER_NOTIFICATION: u64 = 2;
-/// The last entries, the transfer or pre-vote, the vote, and the new leader's first entry (RULES.md, M40).
+/// Covers replicating the last entries, the transfer or pre-vote, the vote, and committing the new leader's first entry
+/// (RULES.md, M40).
 const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
-/// Fencing tokens are this many times the Unix time in seconds (RULES.md, M58).
+/// Fencing tokens are based on the Unix time in seconds multiplied by this factor (RULES.md, M58).
 const TOKENS_PER_SECOND: u64 = 1 << 20;
 
 impl SimRun<'_> {
-    /// What clients saw, and what the logs say.
     pub(super) fn collect_history_and_logs(&mut self, root_dir: &Path) -> Result<(History, Vec<NodeLog>)> {
         for wire_recorder in &self.world.wire_recorders {
             wire_recorder.records().into_iter().for_each(|record| self.world.recorder.push(record));
@@ -37,7 +37,7 @@ impl SimRun<'_> {
         let mut text = Vec::new();
         history.write(&mut text)?;
         self.world.monitor.log(format_args!("{}", String::from_utf8_lossy(&text)));
-        // A folder is one process's: the nodes end first.
+        // The running nodes have their data directories locked, so each log is dumped from a copy.
         let nodes = self.world.nodes.values().chain(self.world.removed_nodes.values());
         let disks: Vec<SimDisk> = nodes.map(|node| node.disk.clone()).collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
@@ -59,7 +59,7 @@ impl SimRun<'_> {
         Ok((history, logs))
     }
 
-    /// Which phases of locks every fault hit. Faults are recorded in the order of the hits.
+    /// Returns the lock phases that each fault hit. The history lists faults in the same order as `injected_faults`.
     pub(super) fn coverage_cells(&self, history: &History) -> Vec<(InjectedFault, Phase)> {
         let phases = PhaseTimeline::from_records(&history.records);
         let mut cells = Vec::new();
@@ -76,7 +76,7 @@ impl SimRun<'_> {
         for (injected, fault) in self.injected_faults.iter().zip(&mut history.faults) {
             fault.end = fault.end.map(|end| end.plus_ms(injected.fault.detection_delay_ms()));
         }
-        // What the nodes came to while they ran is what their logs come to.
+        // Replaying a log must produce the same states that the running nodes had.
         for log in &node_logs {
             for entry in log.committed() {
                 if let Some((hash, _)) = self.world.monitor.state_after(entry.index)
@@ -92,7 +92,7 @@ impl SimRun<'_> {
         }
         let mut bounds = TimingBounds::default();
         if self.membership.is_some() {
-            // A node that joins may take a call before it has the log, and hears of the grant only then.
+            // A joining node may accept a request before it has caught up, and only sees the grant afterward.
             bounds.notification_slack_ms = JOINING_NOTIFICATION_SLACK_MS;
         }
         let round_trip_ms = self.world.topology.round_trip_max_ms();
@@ -106,8 +106,8 @@ impl SimRun<'_> {
         }
     }
 
-    /// One wrong clock must not move fencing tokens (RULES.md, M100). That needs three readings, which a node may lack
-    /// after a restart.
+    /// Checks that a single skewed clock does not advance fencing tokens (RULES.md, M100). This requires three clock
+    /// readings, which a node may lack after a restart.
     pub(super) fn check_skewed_clock(&self) {
         let Some(skewed) = self.world.skewed_clock else { return };
         let changes = self.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default();
@@ -129,7 +129,7 @@ impl SimRun<'_> {
     }
 }
 
-/// The folder of a log without its node's lock.
+/// Creates a log directory with the node's format file, but without its lock file.
 fn copy_log_format_file(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.join("log").join("wal"))?;
     std::fs::copy(from.join("log").join("format"), to.join("log").join("format"))?;

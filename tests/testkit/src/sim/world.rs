@@ -1,4 +1,4 @@
-//! The hosts of one simulation, and what can be done to them.
+//! The hosts of a simulation and the operations on them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -30,52 +30,50 @@ use crate::checker::FinalNodeState;
 use crate::history::Recorder;
 use crate::workload::{WireRecorder, WorkloadOptions};
 
-/// The nodes that found the cluster.
+/// Number of nodes that bootstrap the cluster.
 pub(super) const INITIAL_NODES: u64 = 3;
 const TICK: Duration = Duration::from_millis(1);
-/// No stream fills up: turmoil does not slow a sender down.
+/// Large enough that no stream fills up, because turmoil applies no backpressure.
 const TCP_CAPACITY: usize = 1 << 20;
-/// Longest way of a message, in ms, while nothing is wrong: drawn below this.
+/// Upper bound (exclusive) on the message latency without faults, in ms.
 const LATENCY_MS_MAX: u64 = 12;
-/// How many locks clients compete for: in some seeds they mostly wait, in others they mostly hold.
+/// Range of the number of contended locks. With few locks clients mostly wait, and with many they mostly hold.
 const LOCK_COUNT: RangeInclusive<u32> = 3..=10;
 
-/// One node as its world sees it.
+/// The simulation's state for one node.
 pub(super) struct SimNode {
     pub(super) disk: SimDisk,
-    /// Down until this step.
+    /// The step at which the node restarts, if it is down.
     pub(super) down_until_step: Option<u64>,
 }
 
-/// One client as its world sees it.
+/// The simulation's state for one client.
 pub(super) struct SimClient {
-    /// Worker number and record of the process that runs now.
+    /// The worker number and recorder of the running process.
     current_process: Arc<Mutex<(u32, Arc<WireRecorder>)>>,
     incarnations: u32,
     pub(super) down_until_step: Option<u64>,
 }
 
-/// The simulation and everything in it.
+/// The simulation and all of its hosts.
 pub(super) struct World<'a> {
     pub(super) sim: Sim<'a>,
     pub(super) monitor: Monitor,
     pub(super) recorder: Recorder,
-    /// Those that belong to the cluster.
+    /// The current cluster members.
     pub(super) nodes: BTreeMap<u64, SimNode>,
-    /// Those that were removed.
     pub(super) removed_nodes: BTreeMap<u64, SimNode>,
-    /// The data that nodes have lost last.
+    /// The disk contents that each node lost when it was last wiped.
     wiped_disks: BTreeMap<u64, DiskContents>,
-    /// Older copies of data.
+    /// Older disk contents for the rollback scenario.
     disk_backups: BTreeMap<u64, DiskContents>,
     pub(super) clients: BTreeMap<u32, SimClient>,
     pub(super) wire_recorders: Vec<Arc<WireRecorder>>,
     pub(super) stop: CancellationToken,
-    /// Who says which clients may use the cluster. None: it takes all.
+    /// Manages client access. `None` if the run does not use access tokens.
     pub(super) admin: Option<AccessAdmin>,
-    /// None if the run has no WebSocket clients.
+    /// `None` if the run has no WebSocket clients.
     pub(super) websocket_checker: Option<HoldChecker>,
-    /// All nodes are of this build.
     all_nodes_at_max_level: bool,
     link_faults: LinkFaults,
     pub(super) latency: Duration,
@@ -87,7 +85,7 @@ pub(super) struct World<'a> {
 }
 
 impl World<'_> {
-    /// Three nodes and their clients, all drawn from the seed.
+    /// Creates three nodes and their clients, with parameters derived from the seed.
     pub(super) fn new(options: &SimOptions, root_dir: &Path, random: &mut StdRng) -> Self {
         let latency = Duration::from_millis(random.random_range(1..LATENCY_MS_MAX));
         let mut builder = turmoil::Builder::new();
@@ -123,7 +121,7 @@ impl World<'_> {
             root_dir: root_dir.to_owned(),
             tuning: random_tuning(random),
         };
-        // In some seeds one node is of an older build: the level of the cluster is that of the oldest.
+        // In some seeds one node simulates an older build. The cluster runs at the lowest format level among its nodes.
         let cluster_level =
             if random.random_ratio(1, 4) { random.random_range(LEVEL_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
         let cluster_level = options.level.unwrap_or(if options.websocket { LEVEL_MAX } else { cluster_level });
@@ -134,7 +132,7 @@ impl World<'_> {
             let level_max = if id == INITIAL_NODES { cluster_level } else { LEVEL_MAX };
             world.add_node(id, level_max, random);
         }
-        // Drawn apart, so that the other half of the seeds does not depend on it.
+        // Use a separate generator, so that the seeds without access tokens are unaffected.
         let mut access_random = StdRng::seed_from_u64(options.seed.reverse_bits());
         if access_random.random() && cluster_level >= LEVEL_ACCESS && !options.websocket {
             let (monitor, stop) = (world.monitor.clone(), world.stop.clone());
@@ -142,13 +140,13 @@ impl World<'_> {
             admin.add_hosts(&mut world.sim);
             world.admin = Some(admin);
         }
-        // It has no token, and lower levels do not keep all promises of `Hold`.
+        // The hold client has no access token, and lower format levels do not provide all guarantees of `Hold`.
         if world.admin.is_none()
             && options.level.map_or(cluster_level >= LEVEL_HOLD_ORDER, |level| level >= LEVEL_HOLDS)
         {
             world.add_hold_client(StdRng::seed_from_u64(!options.seed));
         }
-        // These have no tokens either. Odd seeds go without them, because they slow a run down.
+        // WebSocket clients have no access tokens either. Odd seeds omit them, because they slow down the run.
         if world.admin.is_none()
             && cluster_level >= LEVEL_HOLD_ORDER
             && (options.websocket || options.seed.is_multiple_of(2))
@@ -193,7 +191,7 @@ impl World<'_> {
         self.set_latency(self.latency);
     }
 
-    /// Sets the longest delay of a message within a site. Between sites, the distance is added.
+    /// Sets the maximum message latency within a site. Links between sites add their own latency.
     pub(super) fn set_latency(&self, longest: Duration) {
         self.sim.set_max_message_latency(longest);
         let nodes: Vec<u64> = self.nodes.keys().chain(self.removed_nodes.keys()).copied().collect();
@@ -213,7 +211,7 @@ impl World<'_> {
         }
     }
 
-    /// A node that was removed has ended, and does not come back.
+    /// Marks a removed node as stopped, so that it is not restarted.
     pub(super) fn mark_removed(&mut self, id: u64) {
         if let Some(mut node) = self.nodes.remove(&id) {
             node.down_until_step = None;
@@ -221,11 +219,11 @@ impl World<'_> {
         }
     }
 
-    /// A node that is down loses its data.
+    /// Wipes the data of a stopped node.
     pub(super) fn wipe_node(&mut self, id: u64) {
         let wiped = self.nodes[&id].disk.wipe();
         let (current_dir, wiped_dir) = (data_dir(&self.root_dir, id), self.wiped_dir(id));
-        // A node that was never started has none.
+        // A node that was never started has no data directory.
         let _missing = std::fs::remove_dir_all(&wiped_dir);
         let _missing = std::fs::rename(current_dir, &wiped_dir);
         self.wiped_disks.remove(&id);
@@ -238,13 +236,13 @@ impl World<'_> {
         self.root_dir.join(format!("lost-{id}"))
     }
 
-    /// Keeps a copy of what a node has that is down.
+    /// Saves a copy of a stopped node's data.
     pub(super) fn back_up_node(&mut self, id: u64) -> Result<()> {
         self.disk_backups.insert(id, self.nodes[&id].disk.contents());
         copy_dir(&data_dir(&self.root_dir, id), &self.root_dir.join(format!("copy-{id}")))
     }
 
-    /// A node that is down gets the older copy in the place of what it has.
+    /// Replaces a stopped node's data with the saved copy.
     pub(super) fn roll_back_node(&mut self, id: u64) -> Result<()> {
         let Some(copy) = self.disk_backups.remove(&id) else { return Ok(()) };
         self.nodes[&id].disk.replace_contents(copy);
@@ -253,13 +251,13 @@ impl World<'_> {
         Ok(std::fs::rename(self.root_dir.join(format!("copy-{id}")), current_dir)?)
     }
 
-    /// Whether older copies can be put back, with anything to be expected then: everybody may take locks, wall clocks are
-    /// right, and no node is of an older build.
+    /// Returns whether the rollback scenario can run. Its guarantees require that no access tokens are used, wall
+    /// clocks are correct, and no node runs an older build.
     pub(super) fn can_roll_back(&self) -> bool {
         self.options.includes_rollback() && self.admin.is_none() && self.all_nodes_at_max_level
     }
 
-    /// What another client needs.
+    /// Returns the options for an additional client.
     pub(super) fn client_options(
         &self,
         random: &mut StdRng,
@@ -273,12 +271,12 @@ impl World<'_> {
         options
     }
 
-    /// Members whose lost data could turn up again.
+    /// Returns the members whose wiped data can be swapped back in.
     pub(super) fn nodes_with_wiped_data(&self) -> Vec<u64> {
         self.wiped_disks.keys().copied().filter(|id| self.nodes.contains_key(id)).collect()
     }
 
-    /// A node that is down gets the data back that it has lost, and loses those that it has.
+    /// Swaps a stopped node's current data with the data that it lost when it was wiped.
     pub(super) fn swap_with_wiped_data(&mut self, id: u64) {
         let Some(wiped) = self.wiped_disks.remove(&id) else { return };
         self.wiped_disks.insert(id, self.nodes[&id].disk.replace_contents(wiped));
@@ -332,7 +330,7 @@ impl World<'_> {
         self.clients.insert(number, client);
     }
 
-    /// A node's process ends, as the kind of loss says.
+    /// Crashes a node and keeps it down until at least step `until`.
     pub(super) fn crash_node(&mut self, id: u64, kind: CrashKind, until: u64) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.down_until_step = Some(node.down_until_step.map_or(until, |current| current.max(until)));
@@ -341,7 +339,6 @@ impl World<'_> {
         node.disk.crash(kind);
     }
 
-    /// Nodes and clients whose time has come are started again.
     pub(super) fn restart_due_hosts(&mut self, step: u64) {
         for (id, host) in &mut self.nodes {
             if host.down_until_step.is_some_and(|until| until <= step) {
@@ -357,7 +354,7 @@ impl World<'_> {
         }
     }
 
-    /// A client's process ends; another one takes its place.
+    /// Kills a client process. A new process with a new worker number starts at step `until`.
     pub(super) fn crash_client(&mut self, number: u32, until: u64) {
         let clients = u32::try_from(self.clients.len()).unwrap_or(u32::MAX);
         let Some(client) = self.clients.get_mut(&number) else { return };
@@ -370,7 +367,6 @@ impl World<'_> {
         *client.current_process.lock().unwrap_or_else(PoisonError::into_inner) = (worker, wire_recorder);
     }
 
-    /// Nodes that are not down on purpose and have ended all the same.
     pub(super) fn unexpectedly_stopped_nodes(&mut self) -> Vec<u64> {
         let up: Vec<u64> =
             self.nodes.iter().filter(|(_, node)| node.down_until_step.is_none()).map(|(id, _)| *id).collect();
@@ -378,7 +374,7 @@ impl World<'_> {
         up.into_iter().filter(ended).collect()
     }
 
-    /// Does something to the disk of a node, if that still belongs to the cluster.
+    /// Calls `action` on a node's disk if the node is still a member.
     pub(super) fn with_disk(&self, id: u64, action: impl FnOnce(&SimDisk)) {
         if let Some(node) = self.nodes.get(&id) {
             action(&node.disk);
@@ -394,12 +390,12 @@ impl World<'_> {
         self.link_faults.set(&self.sim, desired);
     }
 
-    /// Grants that clients were told of so far.
+    /// Returns the number of grants that clients have received so far.
     pub(super) fn grant_count(&self) -> u64 {
         self.wire_recorders.iter().map(|wire_recorder| wire_recorder.grant_count()).sum()
     }
 
-    /// What every node says of itself now; one that is down knows no leader.
+    /// Returns the current state of each node. A node that is down reports no leader.
     pub(super) fn final_node_states(&self) -> BTreeMap<u64, FinalNodeState> {
         self.nodes
             .keys()
@@ -408,7 +404,7 @@ impl World<'_> {
     }
 }
 
-/// With everything in it.
+/// Copies a directory recursively.
 fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -439,7 +435,7 @@ fn random_clock(ppm: u32, random: &mut StdRng) -> HostClock {
     HostClock { offset, drift_ppm: random.random_range(-ppm..=ppm), starts_synchronized: false, wall_skew_s: 0 }
 }
 
-/// Small enough that checkpoints, snapshots and purges come often.
+/// Returns thresholds low enough to make checkpoints, snapshots and purges frequent.
 fn random_tuning(random: &mut StdRng) -> Tuning {
     Tuning {
         snapshot_entries: random.random_range(100..2_000),

@@ -1,4 +1,4 @@
-//! What all sends of one acquire came to.
+//! Combines all sends of one acquire into a single outcome.
 
 use std::sync::Arc;
 
@@ -10,12 +10,11 @@ use super::wire_recorder::{failure_response, mode_from_proto, qualified_lock_nam
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record, Response};
 
-/// Reason of the error of a node that stops.
+/// The error reason returned by a node that is shutting down.
 const REASON_STOPPING: &str = "STOPPING";
-/// What a lease of its own lasts if nothing is said, as the .proto has it.
+/// The default lease TTL, as specified in the .proto file.
 const TTL_MS_DEFAULT: u64 = 30_000;
 
-/// One send.
 #[derive(Clone, Copy)]
 pub(super) struct AcquireSend<'a> {
     pub(super) request: &'a v1::AcquireRequest,
@@ -23,14 +22,14 @@ pub(super) struct AcquireSend<'a> {
     pub(super) answer: Option<&'a (Moment, Answer)>,
 }
 
-/// What one send was told of one of its locks.
+/// The outcome of one send for one of its locks.
 struct SendOutcome {
     attempt: u32,
     completed_at: Option<Moment>,
     response: Response,
 }
 
-/// A record for each lock of the acquire that was sent so often, in the order of its sends.
+/// Returns one record per lock of an acquire. `sends` must be in send order.
 pub(super) fn to_records(worker: u32, sends: &[AcquireSend<'_>]) -> Vec<Record> {
     let Some(AcquireSend { request, sent_at, .. }) = sends.first().copied() else { return Vec::new() };
     let record = |lock: &v1::LockRequest| {
@@ -49,7 +48,8 @@ pub(super) fn to_records(worker: u32, sends: &[AcquireSend<'_>]) -> Vec<Record> 
     request.locks.iter().map(record).collect()
 }
 
-/// How long one send was listened to, if it may wait and has a request id. Not known where the client ended with it.
+/// Returns a record of how long the client waited on one send of a blocking acquire with a request id. Returns `None`
+/// for other acquires, or if the client exited while waiting.
 pub(super) fn wait_record(worker: u32, send: &AcquireSend<'_>, abandoned_at: Option<Moment>) -> Option<Record> {
     let AcquireSend { request, sent_at, answer } = *send;
     let id = request.request_id.filter(|_| request.wait_ms.is_some())?;
@@ -85,7 +85,7 @@ fn to_acquire_call(sends: &[AcquireSend<'_>], request: &v1::AcquireRequest, lock
     }
 }
 
-/// 0 means 1.
+/// Returns the attempt number, treating 0 as 1.
 fn attempt_of(request: &v1::AcquireRequest) -> u32 {
     request.attempt.max(1)
 }
@@ -98,8 +98,8 @@ fn send_outcome(send: &AcquireSend<'_>, lock: &str) -> SendOutcome {
     SendOutcome { attempt: attempt_of(send.request), completed_at, response }
 }
 
-/// A grant is what it came to, whatever other sends were told: the first one that was heard of. Otherwise what the last
-/// attempt was told counts; and of one that was told nothing nobody knows, also where a later one did nothing.
+/// Returns the overall outcome of an acquire. If any send was granted, the first grant received wins. Otherwise the
+/// last attempt determines the outcome, except that a later failure does not override an unknown outcome.
 fn combine_outcomes(mut outcomes: Vec<SendOutcome>) -> (Option<Moment>, Response) {
     let grants = outcomes.iter().filter(|outcomes| matches!(outcomes.response, Response::Granted { .. }));
     if let Some(first) = grants.min_by_key(|outcomes| outcomes.completed_at) {
@@ -117,8 +117,8 @@ fn combine_outcomes(mut outcomes: Vec<SendOutcome>) -> (Option<Moment>, Response
     combined.unwrap_or((None, Response::Unknown))
 }
 
-/// Of the same attempt, sent more than once. A refusal that needed no log entry is not remembered, so another copy may
-/// yet be granted: of one that was told nothing nobody knows.
+/// Returns the outcome of an attempt that was sent more than once. A denial without a log entry is not recorded, so a
+/// duplicate may still be granted. If any duplicate got no response, the outcome is therefore unknown.
 fn combine_duplicates(duplicates: &[SendOutcome]) -> &SendOutcome {
     let weight = |outcome: &&SendOutcome| match outcome.response {
         Response::Failed { .. } => (0, outcome.completed_at),
@@ -128,11 +128,10 @@ fn combine_duplicates(duplicates: &[SendOutcome]) -> &SendOutcome {
     duplicates.iter().max_by_key(weight).expect("a chunk is not empty")
 }
 
-/// What an acquire came to for one of its locks.
 fn response_for_lock(answer: &Answer, name: &str) -> Response {
     let result = match answer {
         Answer::Acquire(v1::AcquireResponse { result: Some(result) }) => result,
-        // What the node had sent on, or put into a queue, goes on without it.
+        // A request that the node had already forwarded or queued continues after the node stops.
         Answer::Error(error) if error.reason == REASON_STOPPING => return Response::Unknown,
         other => return failure_response(Some(other)),
     };
@@ -144,7 +143,7 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
                 left_ms: granted.ttl_ms,
                 needs_confirmation: granted.confirm,
             },
-            // A duplicate was answered after this one of its locks had been released.
+            // The response to a duplicate, sent after this lock of the request had been released.
             None => Response::Ended { reason: "no longer among the grants".into() },
         },
         Acquired::Held(_) => Response::Held,
@@ -178,7 +177,8 @@ mod tests {
 
     type TimedResponse = Option<(Moment, Answer)>;
 
-    /// Of sends with these attempts, each 10 after the one before, and what each was told when.
+    /// Returns the outcome of sends that are 10 time units apart. Each has an attempt number and an optional response
+    /// with its time.
     fn outcome_of(sends: &[(u32, Option<(u64, Answer)>)]) -> (Option<Moment>, Response) {
         let requests: Vec<(v1::AcquireRequest, Moment, TimedResponse)> = (1..)
             .zip(sends)

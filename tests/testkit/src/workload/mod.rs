@@ -1,5 +1,5 @@
-//! Concurrent clients that do everything a client can, and record what they see. Most are made with our library, some
-//! are unlike it.
+//! Concurrent clients that exercise every client operation and record the results. Most use our client library, and
+//! some use raw gRPC.
 
 mod acquires;
 mod raw_grpc;
@@ -22,50 +22,49 @@ use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 use crate::history::{History, RecordSink, Recorder};
 use worker::Worker;
 
-/// Resources outside of the cluster, one for each lock, that clients change while they hold it: they read, and write
-/// back what they made of it.
+/// Resources outside the cluster, one per lock, that clients update with a read-modify-write cycle while they hold the
+/// lock.
 pub trait ExternalResources: fmt::Debug + Send + Sync + 'static {
-    /// What is there.
+    /// Reads the current versions of a lock's resources.
     fn read(&self, worker: u32, lock: &str, token: u64) -> ResourceVersions;
-    /// Writes back what was made of that.
+    /// Writes an update based on the versions in `read`.
     fn write(&self, lock: &str, token: u64, read: ResourceVersions);
 }
 
-/// What a client read.
+/// The resource versions that a client read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ResourceVersions {
-    /// Of the resource that is guarded by tokens; None: it was refused there.
+    /// Version of the fenced resource, or `None` if it rejected the token.
     pub fenced: Option<u64>,
-    /// Of the one that is not.
+    /// Version of the unfenced resource.
     pub unfenced: u64,
 }
 
-/// How many clients do what.
+/// The parameters of a workload.
 #[derive(Debug, Clone)]
 pub struct WorkloadOptions {
-    /// Concurrent clients, each with connections of its own.
+    /// Number of concurrent clients, each with its own connections.
     pub clients: u32,
-    /// Locks that they compete for.
+    /// Number of locks that the clients contend for.
     pub locks: u32,
-    /// Shortest and longest time to live that they ask for, in ms.
+    /// Minimum and maximum TTL to request, in ms.
     pub ttl_ms: (u64, u64),
-    /// Time to live of the clients' sessions.
+    /// TTL of the clients' sessions.
     pub session_ttl: Duration,
-    /// Whether there is one client more for every endpoint that knows no other: the rest gather at nodes that have not
-    /// failed them.
+    /// Whether to add one client per endpoint that uses only that endpoint. The other clients tend to end up on nodes
+    /// that have not failed.
     pub pinned_client_per_endpoint: bool,
-    /// What all random choices follow from.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Whether foreign clients send the very same bytes again, attempt number and all. Below format level 3 the log
-    /// does not tell such copies apart, and the node of one that is dropped takes the lock from whom another one
-    /// brought it.
+    /// Whether raw gRPC clients resend identical requests, including the attempt number. Below format level 3 the log
+    /// cannot distinguish such duplicates, so dropping one makes its node cancel the grant that another one delivered.
     pub sends_duplicates: bool,
-    /// What clients change under the locks that they hold alone.
+    /// The resources that clients update while they hold an exclusive lock.
     pub external_resources: Option<Arc<dyn ExternalResources>>,
 }
 
 impl WorkloadOptions {
-    /// Eight clients, four locks, leases of 1 to 2 seconds, sessions of 1.5.
+    /// Returns the defaults: 8 clients, 4 locks, lease TTLs of 1 to 2 s, and a session TTL of 1.5 s.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let session_ttl = Duration::from_millis(1_500);
@@ -83,22 +82,22 @@ impl WorkloadOptions {
     }
 }
 
-/// One client in so many is written from the .proto alone.
+/// One in this many clients uses raw gRPC.
 const RAW_GRPC_CLIENT_ONE_IN: u32 = 3;
 
-/// Whether the client in this place, from 0, is one that is written from the .proto alone: 2 of the usual 8.
+/// Returns whether the client at this zero-based index uses raw gRPC. Of the default 8 clients, 2 do.
 #[must_use]
 pub fn is_raw_grpc_client(index: u32) -> bool {
     index % RAW_GRPC_CLIENT_ONE_IN == RAW_GRPC_CLIENT_ONE_IN - 1
 }
 
-/// Lets every second client stay on a random node, so that followers serve sessions and waits, too.
+/// Makes every other client stay on a random node, so that followers also serve sessions and waits.
 pub(crate) fn spread_over_nodes(options: ClientOptions, number: u32) -> ClientOptions {
     if number.is_multiple_of(2) { options } else { options.without_leader_preference() }
 }
 
-/// One client at work until `stop`, on whatever runtime and network its options name; what it sends and hears is in
-/// `wire`.
+/// Connects a client and runs its worker until `stop` is canceled, on the runtime and network that its options specify.
+/// Requests and responses are recorded in the `WireRecorder`.
 pub async fn connect_and_run_worker(
     number: u32,
     mut client_options: ClientOptions,
@@ -116,7 +115,7 @@ pub async fn connect_and_run_worker(
     Ok(())
 }
 
-/// Clients at work.
+/// A running set of clients.
 #[derive(Debug)]
 pub struct Workload {
     recorder: Recorder,
@@ -126,8 +125,8 @@ pub struct Workload {
     stop: CancellationToken,
 }
 
-/// One client at work until it is told to stop. What it sends and hears is its client's observer's to record; what it
-/// believes goes to `sink`.
+/// Runs one worker until `stop` is canceled. The client's observer records requests and responses, and `sink` receives
+/// the times at which the worker assumed that it held a lock.
 pub async fn run_worker(
     number: u32,
     client: Client,
@@ -138,11 +137,11 @@ pub async fn run_worker(
     Worker::new(number, client, options, sink).run(stop).await;
 }
 
-/// How long clients that were told to stop may take to release and cancel what they have under way.
+/// How long a stopped client may take to finish its pending releases and cancels.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Workload {
-    /// Connects the clients and lets them go.
+    /// Connects the clients and starts their workers.
     pub async fn start(endpoints: &[String], options: &WorkloadOptions, recorder: &Recorder) -> Result<Self> {
         let stop = CancellationToken::new();
         let mut workload = Self {
@@ -177,20 +176,20 @@ impl Workload {
         Ok(workload)
     }
 
-    /// How many acquires were granted so far.
+    /// Returns the number of acquires granted so far.
     #[must_use]
     pub fn grant_count(&self) -> u64 {
         self.wire_recorders.iter().map(|wire| wire.grant_count()).sum()
     }
 
-    /// Waits for so many more grants: the cluster serves.
+    /// Waits for `more` additional grants, which shows that the cluster is available.
     pub async fn wait_for_grants(&self, more: u64) -> Result<()> {
         let target = self.grant_count() + more;
         let condition = format!("{more} more grants");
         eventually(CLUSTER_TIMEOUT, &condition, || async { (self.grant_count() >= target).then_some(()) }).await
     }
 
-    /// The kinds of calls and outcomes that have not occurred yet.
+    /// Returns the kinds of calls and outcomes that have not occurred yet.
     #[must_use]
     pub fn missing_kinds(&self) -> Vec<&'static str> {
         let mut history = self.recorder.snapshot();
@@ -198,7 +197,7 @@ impl Workload {
         history.counts_by_kind().into_iter().filter(|(_, count)| *count == 0).map(|(kind, _)| kind).collect()
     }
 
-    /// Ends the clients and takes the history of the run.
+    /// Stops the clients and returns the history of the run.
     pub async fn finish(&mut self) -> History {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}

@@ -1,4 +1,4 @@
-//! Turns what a client sends and hears into records.
+//! Converts a client's requests and responses into history records.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use super::acquires::{self, AcquireSend};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, ObservedHolder, OpenSession, Record, Release, Renew, Response};
 
-/// Records every operation of one client as it goes over the wire: first sends, resends, background renewals, errands.
+/// Records every operation of one client at the wire level, including retries, renewals and other background requests.
 #[derive(Debug)]
 pub struct WireRecorder {
     worker: u32,
@@ -26,59 +26,58 @@ struct SentOperation {
     sent_at: Moment,
     operation: Operation,
     answer: Option<(Moment, Answer)>,
-    /// Since when nobody waits for the answer.
+    /// When the client stopped waiting for the response.
     abandoned_at: Option<Moment>,
 }
 
-/// A lease of its own, by what its acquire was told.
+/// A lease created by an acquire, as opposed to a session.
 struct OwnLease {
     lock: Arc<str>,
     token: u64,
     ttl_ms: u64,
 }
 
-/// What later operations refer to by id.
+/// Resolves the lease, session and request ids that later operations refer to.
 #[derive(Default)]
 struct IdLookup {
     leases: HashMap<Arc<str>, OwnLease>,
-    /// Time to live of the sessions.
     session_ttls_ms: HashMap<Arc<str>, u64>,
     locks_by_request: HashMap<RequestId, Arc<str>>,
 }
 
 impl WireRecorder {
-    /// Of this worker.
+    /// Creates a recorder for one worker.
     #[must_use]
     pub fn new(worker: u32) -> Self {
         Self { worker, sends: Mutex::default(), grant_count: AtomicU64::new(0) }
     }
 
-    /// How many acquires were answered with a grant.
+    /// Returns the number of acquire responses that contained a grant.
     pub fn grant_count(&self) -> u64 {
         self.grant_count.load(Ordering::Relaxed)
     }
 
-    /// An operation was sent. Returns its number.
+    /// Records a sent operation and returns its sequence number.
     pub(crate) fn record_request(&self, sent_at: Moment, operation: Operation) -> u64 {
         let mut sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
         sends.push(SentOperation { sent_at, operation, answer: None, abandoned_at: None });
         sends.len() as u64 - 1
     }
 
-    /// That one was answered.
+    /// Records the response to the operation with this sequence number.
     pub(crate) fn record_response(&self, number: u64, at: Moment, answer: Answer) {
         if is_grant(&answer) {
             self.grant_count.fetch_add(1, Ordering::Relaxed);
         }
         let mut sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
         let send = usize::try_from(number).ok().and_then(|number| sends.get_mut(number));
-        // Of a watch only the first answer counts: nothing is recorded of it.
+        // Keep only the first response. A watch has several, but produces no records.
         if let Some(send) = send.filter(|send| send.answer.is_none()) {
             send.answer = Some((at, answer));
         }
     }
 
-    /// Nobody waits for the answer to that one any more.
+    /// Records that the client stopped waiting for the response to this operation.
     pub(crate) fn record_abandoned(&self, number: u64, at: Moment) {
         let mut sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(send) = usize::try_from(number).ok().and_then(|number| sends.get_mut(number)) {
@@ -86,7 +85,7 @@ impl WireRecorder {
         }
     }
 
-    /// All that was recorded so far. The sends of one acquire become one record for each of its locks.
+    /// Returns the records so far. All sends of an acquire are merged into one record per lock.
     pub fn records(&self) -> Vec<Record> {
         let sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
         let mut acquires: BTreeMap<(u64, u64, usize), Vec<AcquireSend<'_>>> = BTreeMap::new();
@@ -94,7 +93,7 @@ impl WireRecorder {
         for (number, send) in (1..).zip(sends.iter()) {
             match &send.operation {
                 Operation::Acquire(request) => {
-                    // Without an id each send is a request of its own.
+                    // Without an id, each send is a separate request.
                     let id = request.request_id.map_or((0, 0, number), |id| (id.client, id.counter, 0));
                     let sent = AcquireSend { request, sent_at: send.sent_at, answer: send.answer.as_ref() };
                     acquires.entry(id).or_default().push(sent);
@@ -225,7 +224,8 @@ impl IdLookup {
         lookup
     }
 
-    /// A renewal of something that this client acquired or opened, and the first lock under it.
+    /// Returns the first lock under the lease and the `Renew` call, or `None` if this client did not create the lease
+    /// or session.
     fn resolve_renewal(&self, requested: &v1::RenewLease) -> Option<(Arc<str>, Renew)> {
         let requested_or = |ttl_ms| if requested.ttl_ms == 0 { ttl_ms } else { requested.ttl_ms };
         let lease: Arc<str> = requested.lease.as_str().into();
@@ -252,7 +252,7 @@ fn renew_response(answer: Option<&Answer>, at: usize) -> Response {
     }
 }
 
-/// Names and tokens of a release, whichever way it names them.
+/// Returns the names and tokens in a release, in either its single-lock or multi-lock form.
 fn released_locks(request: &v1::ReleaseRequest) -> Vec<(&str, u64)> {
     if request.locks.is_empty() {
         return vec![(&request.name, request.token)];
@@ -291,7 +291,7 @@ pub(super) fn mode_from_proto(mode: v1::Mode, permits: u32, limit: u32) -> Mode 
     }
 }
 
-/// What an answer that is no answer means for the fate of the operation.
+/// Classifies a missing, error or unexpected response as a definite failure or an unknown outcome.
 pub(super) fn failure_response(answer: Option<&Answer>) -> Response {
     match answer {
         None => Response::Unknown,
@@ -305,7 +305,6 @@ pub(super) fn failure_response(answer: Option<&Answer>) -> Response {
     }
 }
 
-/// Whether an acquire was answered with a grant.
 fn is_grant(answer: &Answer) -> bool {
     matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(Acquired::Granted(_)) }))
 }

@@ -1,4 +1,4 @@
-//! One client at work.
+//! A workload client that uses the client library.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,7 @@ use super::WorkloadOptions;
 use crate::clock::Moment;
 use crate::history::{Call, Record, RecordSink, Response};
 
-/// After an error there is no point in asking again at once.
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
-/// Permits of every pool.
 const PERMITS_PER_POOL: u32 = 3;
 
 pub(super) struct Worker {
@@ -80,7 +78,8 @@ impl Worker {
         }
     }
 
-    /// Tries, waits, loses patience, or walks away, without a session.
+    /// Acquires without a session, using a try-lock, a wait, a wait that is canceled early, or a grant that is never
+    /// released.
     async fn acquire_with_own_lease(&mut self, choice: u32) -> Result<(), Error> {
         let (name, ttl, wait) = (self.random_lock_name(), self.random_ttl(), self.random_wait());
         let mut lock = self.client.lock(&name).own_lease().ttl(ttl);
@@ -96,7 +95,7 @@ impl Worker {
                 Some(guard) => self.hold_exclusive(guard, ttl).await,
                 None => Ok(()),
             },
-            // The future is dropped, the client cancels.
+            // Dropping the future makes the client cancel the request.
             20..26 => {
                 let time_limit = Duration::from_millis(self.random.random_range(1..300));
                 match timeout(time_limit, lock.acquire()).await {
@@ -104,7 +103,7 @@ impl Worker {
                     Err(_) => Ok(()),
                 }
             }
-            // The lease has to run out.
+            // The lock is never released, so its lease has to expire.
             _ => lock.acquire_raw(Wait::For(wait)).await.map(drop),
         }
     }
@@ -121,7 +120,7 @@ impl Worker {
         }
         let Some(guard) = lock.acquire_timeout(wait).await? else { return Ok(()) };
         if self.random.random_ratio(1, 3) {
-            // A proclamation, and everybody may read on.
+            // Publish a value, then downgrade so that other readers can share the lock.
             guard.set_value(0, format!("by {}", self.number)).await?;
             return match guard.downgrade().await {
                 Ok(guard) => self.hold(guard, self.options.session_ttl).await,
@@ -131,7 +130,7 @@ impl Worker {
         self.hold_exclusive(guard, self.options.session_ttl).await
     }
 
-    /// Shares, and sometimes wants to be alone then.
+    /// Acquires a shared lock and sometimes upgrades it.
     async fn acquire_shared(&mut self) -> Result<(), Error> {
         let (name, wait) = (self.random_lock_name(), self.random_wait());
         let Some(guard) = self.client.lock(name).shared().acquire_timeout(wait).await? else { return Ok(()) };
@@ -144,7 +143,7 @@ impl Worker {
     async fn upgrade(&mut self, guard: Guard<Shared>) -> Result<(), Error> {
         let ttl = self.options.session_ttl;
         if self.random.random_ratio(1, 3) {
-            // Loses patience: it still shares then, if it was not lost.
+            // Give up on the upgrade early. The worker then keeps its shared lock, unless that was lost.
             let mut upgrade = guard.begin_upgrade();
             let time_limit = Duration::from_millis(self.random.random_range(1..200));
             let attempt = timeout(time_limit, upgrade.attempt(Wait::Forever)).await;
@@ -171,7 +170,7 @@ impl Worker {
         }
     }
 
-    /// Two locks at once, in mixed modes.
+    /// Acquires two locks in one request, in random modes.
     async fn acquire_multiple(&mut self) -> Result<(), Error> {
         let (first, second) = self.random_lock_pair();
         let wait = self.random_wait();
@@ -189,9 +188,10 @@ impl Worker {
         }
     }
 
-    /// Holds one lock and asks for another one: what deadlocks are made of. It names its actor, so it is told.
+    /// Acquires a second lock while holding the first, which can deadlock. The requests name their actor, so the server
+    /// can report the deadlock.
     async fn acquire_nested(&mut self) -> Result<(), Error> {
-        // Of the same two locks, so that they meet.
+        // All workers use the same two locks, so that they conflict.
         let (first, second) = if self.random.random() { ("lock-0", "lock-1") } else { ("lock-1", "lock-0") };
         let (wait, second_wait) = (self.random_wait(), self.random_wait());
         let first = self.client.lock(first).actor(&self.actor).acquire_timeout(wait).await?;
@@ -204,7 +204,7 @@ impl Worker {
         self.hold(first, self.options.session_ttl).await
     }
 
-    /// Ends somebody's grant.
+    /// Force-releases the first holder of a random lock.
     async fn force_release(&mut self) -> Result<(), Error> {
         let name = self.random_lock_name();
         let lock = self.client.get(&name).await?;
@@ -217,7 +217,7 @@ impl Worker {
         }
     }
 
-    /// A session for two locks, closed with both held, or with the second one awaited.
+    /// Opens a separate session, acquires two locks in it, and closes the session right after dropping their guards.
     async fn acquire_with_own_session(&mut self) -> Result<(), Error> {
         let (first, second) = self.random_lock_pair();
         let (wait, second_wait) = (self.random_wait(), self.random_wait());
@@ -230,15 +230,15 @@ impl Worker {
         session.close().await.map(drop)
     }
 
-    /// Holds for a while, sometimes for longer than the ttl, then lets go in one of several ways.
+    /// Holds the lock for a while, sometimes longer than the TTL, and then releases or drops the guard.
     async fn hold<M>(&mut self, guard: Guard<M>, ttl: Duration) -> Result<(), Error> {
         self.sleep_while_holding(ttl).await;
         self.record_if_held(&guard);
         self.release_or_drop(guard).await
     }
 
-    /// The same, and changes what lies outside meanwhile. It does not ask whether it still holds the lock when it
-    /// writes: it may be away between the look and the write all the same.
+    /// Like `hold`, but also updates the external resources. It writes without checking that it still holds the lock,
+    /// because it could be paused between the check and the write anyway.
     async fn hold_exclusive(&mut self, guard: Guard, ttl: Duration) -> Result<(), Error> {
         let resources = self.options.external_resources.clone();
         let read = resources.as_ref().map(|resources| resources.read(self.number, guard.name(), guard.token().0));
@@ -277,7 +277,7 @@ impl Worker {
     }
 
     fn record_if_held<M>(&self, guard: &Guard<M>) {
-        // The moment before the look: what the guard says of later is true of it too.
+        // Read the clock before the check: if the guard is held at the check, it was also held at this earlier time.
         let moment = Moment::now();
         if guard.is_held() {
             self.record_assumed_held(guard.name(), guard.token().0, moment);

@@ -43,7 +43,7 @@ async fn fill_disk(deployment: &mut Deployment, disk: &Disk) -> Result<()> {
         "{exit_status}:\n{log_tail}"
     );
     deployment.wait_until_healthy_except(1).await?;
-    // The runbook step that deletes files outside the data directory.
+    // This stands in for the runbook step that frees space by deleting files outside the data directory.
     disk.remove_filler()?;
     deployment.run(3, START_COMMAND).await?;
     deployment.wait_until_healthy().await?;

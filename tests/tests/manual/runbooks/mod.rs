@@ -6,7 +6,7 @@
 //! test expects.
 //!
 //! A new runbook needs no code here if its commands can run sequentially on one machine. Otherwise, add a function for
-//! it and a match arm in [`follow`].
+//! it and a match arm in [`run_runbook`].
 
 mod bootstrap;
 mod deployment;

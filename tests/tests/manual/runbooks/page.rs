@@ -1,4 +1,4 @@
-//! Parses the runbooks in docs/run.md and docs/runbook.md, and the commands in them.
+//! Parses the runbooks in docs/run.md, docs/runbook.md and docs/security.md, and the commands in them.
 
 use std::collections::VecDeque;
 

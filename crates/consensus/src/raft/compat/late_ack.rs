@@ -1,5 +1,5 @@
-//! Keeps an acknowledgement from before a follower's rollback from reaching openraft after the conflict that reveals
-//! the rollback.
+//! Drops late acknowledgements from a follower that was rolled back. Once a conflict has revealed the rollback, no
+//! earlier acknowledgement may reach openraft.
 //!
 //! With `allow_log_reversion`, a heartbeat's conflict resets the follower's `matching`. Heartbeats and appends use
 //! different connections and tasks, so an earlier acknowledgement can arrive later. openraft 0.10.0-alpha.37 drops it
@@ -10,8 +10,8 @@
 //! Two other late responses are harmless. A conflict on the append stream ends that stream, so no acknowledgement
 //! follows it. A snapshot contains only committed entries, so its response commits nothing.
 //!
-//! Tested by `ack_arriving_after_heartbeat_conflict_is_rejected`. Remove this file with openraft
-//! 0.10.2, which drops these responses itself (`Updater::update_conflicting`, `update_matching`).
+//! Tested by `ack_arriving_after_heartbeat_conflict_is_rejected`. Remove this file with openraft 0.10.2, which drops
+//! these responses itself (`Updater::update_conflicting`, `update_matching`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ pub(crate) struct AckFences(parking_lot::Mutex<BTreeMap<RaftId, AckFence>>);
 #[derive(Clone, Default)]
 pub(crate) struct AckFence(Arc<Mutex<u64>>);
 
-/// The state of a fence before an append stream sent its first request.
+/// Filters the acknowledgements of one append stream. `conflicts` is the fence's count from before the stream's first
+/// request.
 pub(crate) struct AckFilter {
     fence: AckFence,
     conflicts: u64,
@@ -46,14 +47,15 @@ impl AckFences {
 }
 
 impl AckFence {
-    /// Must be awaited before openraft receives these responses to heartbeats.
+    /// Increments the count if these heartbeat responses include a conflict. Must be awaited before openraft receives
+    /// them.
     pub(crate) async fn observe(&self, heartbeats: &[AppendRpcResult]) {
         if heartbeats.iter().any(|response| matches!(response, Ok(Err(StreamAppendError::Conflict(_))))) {
             *self.0.lock().await += 1;
         }
     }
 
-    /// Must be called before an append stream opens.
+    /// Creates a filter from the current conflict count. Must be called before the append stream opens.
     pub(crate) async fn into_filter(self) -> AckFilter {
         let conflicts = *self.0.lock().await;
         AckFilter { fence: self, conflicts }
@@ -68,8 +70,8 @@ impl AckFilter {
     ) -> impl Stream<Item = AppendRpcResult> + Send {
         let guard: Option<OwnedMutexGuard<u64>> = None;
         stream::unfold((self, Box::pin(responses), guard), |(filter, mut responses, guard)| async move {
-            // openraft queues a response for its core before it polls again or drops the stream. Holding the lock
-            // until then puts an acknowledgement that passed into that queue ahead of any later conflict.
+            // openraft queues a response for its core before it polls again or drops the stream. Holding the lock until
+            // then ensures that an accepted acknowledgement is queued ahead of any later conflict.
             drop(guard);
             let mut response = responses.next().await?;
             let conflicts = Arc::clone(&filter.fence.0).lock_owned().await;

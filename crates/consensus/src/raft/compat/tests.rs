@@ -172,7 +172,7 @@ async fn vote_check_succeeds_only_for_peers_current_vote() {
     let LinkFixture { node, heartbeats, _dirs, .. } = node_and_link().await;
     let (checks, receiver) = mpsc::channel(1);
     spawn(run_vote_checks(heartbeats, receiver));
-    // The node follows the later vote once it has seen it, so the first response must not count for the last read.
+    // Once the node has seen the later vote, a check for the earlier vote must fail, although it succeeded before.
     let (earlier, later) = (append_request().vote, conflicting_request().vote);
     for (vote, expected) in [(earlier, true), (later, true), (earlier, false)] {
         let (reply, response) = oneshot::channel();

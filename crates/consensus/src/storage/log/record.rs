@@ -18,7 +18,6 @@ pub struct StoredLogId {
 }
 
 impl StoredLogId {
-    /// Returns the log index.
     #[must_use]
     pub fn index(self) -> u64 {
         self.index
@@ -131,7 +130,6 @@ impl StoredPayload {
         self.bytes.len()
     }
 
-    /// Returns whether the payload is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()

@@ -78,7 +78,8 @@ pub(super) fn find_principal(known: &[AccessEntry], name: &str) -> Result<String
     if names().any(|known| known == name) {
         return Ok(name.to_owned());
     }
-    // Only suggest a case-insensitive match: it may be a different principal, which would lose all its locks.
+    // Suggest a name that differs only in case, but do not accept it: it may be a different principal, which would lose
+    // all its locks.
     let wanted = name.to_lowercase();
     let distance = |known: &&str| strsim::damerau_levenshtein(&known.to_lowercase(), &wanted);
     let nearest = names().min_by_key(distance).filter(|known| distance(known) <= EDIT_DISTANCE_MAX);

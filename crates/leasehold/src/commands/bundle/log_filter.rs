@@ -51,7 +51,8 @@ fn classify_line(line: &str, source: LogSource) -> Sensitivity {
     let words: Vec<&str> = line.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let has_word = |wanted: &[&str]| words.iter().any(|word| wanted.contains(word));
     let contains = |text: &str, parts: &[&str]| parts.iter().any(|part| text.contains(part));
-    // These levels print requests and log entries. The pattern also matches after a color code that JSON has escaped.
+    // These levels log requests and Raft log entries. Match substrings rather than words, because a JSON-escaped color
+    // code can directly precede the level.
     if contains(line, &["DEBUG", "TRACE"]) {
         return Sensitivity::MayContainSecrets;
     }

@@ -40,8 +40,8 @@ const SAFE_SETTINGS: [&str; 27] = [
     "redis.set-without-ttl",
     "tls-names",
 ];
-/// Keys in this table are copied only if their value is a number, a size, a duration or a boolean, because a line
-/// appended to a config file often ends up in this table by mistake.
+/// Keys in the `[tuning]` table are copied only if their value is a number, a size, a duration or a boolean, because a
+/// line appended to a config file often ends up in that table by mistake.
 const TUNING_PREFIX: &str = "tuning.";
 /// A setting whose name contains one of these holds a secret or the path to one.
 const SECRET_KEYWORDS: [&str; 4] = ["password", "secret", "token", "tls-key"];

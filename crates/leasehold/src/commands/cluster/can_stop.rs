@@ -77,7 +77,8 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
             break (verdict, reason);
         }
         if now.since(start) >= wait {
-            // Otherwise two scripts that retry would block each other with the entries of their failed attempts.
+            // Leave the queue. Otherwise two retrying scripts would block each other with the entries of their failed
+            // attempts.
             if let Some(queue) = &check.queue {
                 queue.leave().await;
             }

@@ -31,16 +31,17 @@ pub(super) fn for_command(guard: &MultiGuard, client: &ClientArgs) -> Environmen
     Environment(variables)
 }
 
-/// Also sets the verbatim variable if needed, so that clients started by the command use the same namespace even if its
-/// name contains quotes.
+/// Returns the namespace variable. Also sets the verbatim variable if needed, so that clients started by the command
+/// use the same namespace even if its name contains quotes.
 fn namespace_variables(name: &str) -> [(&'static str, Option<String>); 2] {
     let is_clean = settings::clean(name).is_ok_and(|cleaned| cleaned.text == name);
     let verbatim = (!is_clean).then(|| name.to_owned());
     [("LEASEHOLD_NAMESPACE", Some(name.to_owned())), ("LEASEHOLD_NAMESPACE_VERBATIM", verbatim)]
 }
 
-/// Uses one line per lock, because names may contain spaces but not newlines. `LEASEHOLD_TOKEN` is set only for a
-/// single lock, so that a command cannot use one lock's token for another.
+/// Returns the variables for the lock names and tokens, with one line per lock, because names may contain spaces but
+/// not newlines. `LEASEHOLD_TOKEN` is set only for a single lock, so that a command cannot use one lock's token for
+/// another.
 fn lock_variables(grants: &[(&str, u64)]) -> Vec<(&'static str, Option<String>)> {
     let lines = |line: fn(&(&str, u64)) -> String| grants.iter().map(line).collect::<Vec<_>>().join("\n");
     let token = match grants {

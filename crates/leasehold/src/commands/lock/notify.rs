@@ -49,8 +49,8 @@ fn spawn_relay(systemd_address: &SocketAddr) -> io::Result<String> {
     Ok(format!("@{name}"))
 }
 
-/// Other users can reach the abstract socket, so the sender must have the same uid or be a descendant of this process.
-/// The latter covers a command that runs as another user.
+/// Returns whether the sender has the same uid or is a descendant of this process. The latter covers a command that
+/// runs as another user. The check is needed because other users can reach the abstract socket.
 fn is_trusted_sender(sender: &UCred) -> bool {
     let is_descendant = || {
         let mut ancestors = std::iter::successors(Some(sender.pid), |pid: &Pid| parent_of(*pid));

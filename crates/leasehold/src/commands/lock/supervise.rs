@@ -38,7 +38,7 @@ pub(super) struct HeldLocks<'a> {
 #[derive(Debug)]
 pub(super) enum CommandOutcome {
     /// The command exited, or was killed by a signal (code 128 + the signal number). `is_stop_requested` is set if this
-    /// process received a stop signal in the meantime.
+    /// process received a termination signal other than SIGHUP in the meantime.
     Exited { code: u8, is_stop_requested: bool },
     /// The command was killed by a signal that was also meant for this process. `was_received` is false if only the
     /// command received it, as happens with Ctrl-C while the command has the terminal.
@@ -111,7 +111,7 @@ struct Supervisor<'a> {
     held_locks: &'a HeldLocks<'a>,
     instructions: MessageSender,
     terminal: Option<Terminal>,
-    /// The command has the terminal whenever this job is in the foreground.
+    /// Whether the command gets the terminal whenever this job is in the foreground.
     shares_terminal: bool,
     clock: Clock,
     margins: SignalMargins,
@@ -124,14 +124,13 @@ struct Supervisor<'a> {
     /// Whether the command was killed by SIGINT or SIGQUIT while it had the terminal.
     was_interrupted: bool,
     received_signals: Vec<Signal>,
-    /// Whether this process received a stop signal other than SIGHUP.
+    /// Whether this process received a termination signal other than SIGHUP.
     is_stop_requested: bool,
     /// Set once a lock is lost or about to be lost.
     loss_reason: Option<String>,
     /// Whether a lock has actually been lost.
     is_lock_lost: bool,
-    /// Whether the lease deadline arrived before the reaper killed the command, which suggests that the reaper is
-    /// stopped.
+    /// Whether the reaper was still running well after its SIGKILL was due, which suggests that the reaper is stopped.
     is_overdue: bool,
 }
 

@@ -122,7 +122,8 @@ fn merge_outcomes(outcomes: [QueryOutcome; 2]) -> QueryOutcome {
         [QueryOutcome::Records(v4), QueryOutcome::Records(v6)] => QueryOutcome::Records([v4, v6].concat()),
         [records @ QueryOutcome::Records(_), _] | [_, records @ QueryOutcome::Records(_)] => records,
         [QueryOutcome::NoRecords, _] => QueryOutcome::NoRecords,
-        // glibc moves on to the next search domain here. Another server may have an A record, so try those first.
+        // glibc moves on to the next search domain here. Another server may have an A record, so report a failure in
+        // order to try the remaining servers first.
         [_, QueryOutcome::NoRecords] => QueryOutcome::ServFail,
         [QueryOutcome::NoResponse, failure] | [failure, _] => failure,
     }

@@ -65,7 +65,7 @@ fn changed_row_limit_applies_only_while_pinned() {
     assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
 }
 
-/// Slow because it waits for `HOLD_MS_MAX` to elapse.
+/// Slow because it waits for `PIN_MS_MAX` to elapse.
 #[test]
 fn pin_limit_is_exceeded_when_writer_waits_too_long() {
     let gate = Gate::default();

@@ -1,4 +1,4 @@
-//! What `sim` is told.
+//! Command-line arguments of `sim`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use leasehold_state_machine::LEVEL_MAX;
 use leasehold_testkit::sim::{SimFault, SimOptions};
 
-/// Shown when that cannot be understood.
+/// Printed when the arguments are invalid.
 pub(super) const USAGE: &str =
     "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
@@ -28,7 +28,7 @@ pub(super) const USAGE: &str =
   --json FILE   the summary, for machines
   --trace FILE  everything that happened (with --seeds 1)";
 
-/// Bounds that a mistyped number would break.
+/// Upper bounds that catch mistyped numbers.
 const SEEDS_MAX: u64 = 10_000_000;
 const STEPS_MAX: u64 = 3_000_000;
 const CLIENTS_MAX: u64 = 64;
@@ -54,7 +54,7 @@ pub(super) struct Arguments {
     pub(super) jobs: usize,
     pub(super) json: Option<PathBuf>,
     pub(super) trace: Option<PathBuf>,
-    /// This process is one run of one seed.
+    /// Whether this is a child process, which runs a single seed once.
     pub(super) is_child: bool,
 }
 
@@ -97,7 +97,7 @@ impl Arguments {
                 "--round-trip" => {
                     arguments.round_trip_ms = Some(value()?.parse().map_err(|error| format!("--round-trip: {error}"))?);
                 }
-                // What it asks for is done in every run.
+                // Obsolete flag that is accepted for compatibility and ignored.
                 "--emptied" => {}
                 "--jobs" => arguments.jobs = parse_number(&arg, &value()?, 1_024)? as usize,
                 "--json" => arguments.json = Some(value()?.into()),
@@ -119,7 +119,7 @@ impl Arguments {
         Ok(arguments)
     }
 
-    /// What one run of `seed` is told, beside `--one`.
+    /// Returns the arguments for a child process that runs `seed`, excluding `--one`.
     pub(super) fn child_args(&self, seed: u64) -> Vec<String> {
         let mut args: Vec<String> = Vec::new();
         for (name, value) in [

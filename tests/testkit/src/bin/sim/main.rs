@@ -1,4 +1,4 @@
-//! Simulates whole clusters, one seed after the other: `cargo run --release -p leasehold-testkit --bin sim -- --seeds N
+//! Simulates entire clusters over a range of seeds: `cargo run --release -p leasehold-testkit --bin sim -- --seeds N
 //! --steps M`.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it found")]
@@ -21,7 +21,8 @@ fn main() -> ExitCode {
         }
     };
     let result = if arguments.is_child {
-        // HTTP/2 forgets streams after a second of the real clock. With this, std's clock is the simulated one too.
+        // The HTTP/2 library discards streams on a one-second timer that reads std's clock. This guard makes that clock
+        // follow simulated time too.
         let _clock = SimClocksGuard::init();
         runner::run_one(&arguments)
     } else {

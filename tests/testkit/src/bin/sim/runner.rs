@@ -1,4 +1,5 @@
-//! One process per run: tokio numbers its tasks per process, and drops them in that order at a crash.
+//! Runs each simulation in its own process. tokio assigns task ids per process and drops tasks in id order when a host
+//! crashes, so runs that share a process would not be deterministic.
 
 use std::collections::VecDeque;
 use std::io::{IsTerminal, Write};
@@ -12,7 +13,7 @@ use leasehold_testkit::sim::{SimOptions, SimOutcome, run};
 use super::arguments::Arguments;
 use super::summary::Summary;
 
-/// Runs one seed and prints what came of it, one line of JSON.
+/// Runs one seed and prints the outcome as one line of JSON.
 pub(super) fn run_one(arguments: &Arguments) -> Result<bool> {
     let options = SimOptions {
         clients: arguments.clients,
@@ -33,16 +34,16 @@ pub(super) fn run_one(arguments: &Arguments) -> Result<bool> {
     Ok(outcome.violations.is_empty())
 }
 
-/// What one seed came to: its two runs, or what kept them from ending.
+/// The result of running one seed, normally twice.
 pub(super) enum SeedResult {
     Completed(Box<SimOutcome>),
-    /// Two runs of the seed were not the same.
+    /// The two runs of the seed differed. Contains the first outcome and the second digest.
     Nondeterministic(Box<SimOutcome>, u64),
-    /// The process ended without a result: a panic.
+    /// The child process exited without a result, usually because it panicked.
     Crashed(String),
 }
 
-/// Runs all seeds, some at a time.
+/// Runs all seeds, up to `jobs` at a time.
 pub(super) fn run_all(arguments: &Arguments) -> Result<bool> {
     let seeds: VecDeque<u64> = (0..arguments.seeds).map(|number| arguments.first_seed.wrapping_add(number)).collect();
     let pending = Mutex::new(seeds);
@@ -56,7 +57,7 @@ pub(super) fn run_all(arguments: &Arguments) -> Result<bool> {
             let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
             summary.add(seed, result);
             if arguments.stop_at_first && summary.failed_seeds() > 0 {
-                // Those that run already end: among them are all that come before this one.
+                // Seeds that have already started, which include all earlier ones, still finish.
                 pending.lock().unwrap_or_else(PoisonError::into_inner).clear();
             }
             if std::io::stderr().is_terminal() {

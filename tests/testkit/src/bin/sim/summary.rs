@@ -1,4 +1,4 @@
-//! What all seeds together came to.
+//! Aggregated results of all seeds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use leasehold_testkit::sim::{AccessChangeKind, InjectedFault, MembershipChange, 
 use super::arguments::Arguments;
 use super::runner::SeedResult;
 
-/// Seeds with violations that are shown.
+/// Maximum number of failed seeds to print.
 const SHOWN_FAILURES_MAX: usize = 10;
 
 pub(super) struct Summary {
@@ -103,12 +103,12 @@ impl Summary {
         self.failed_seeds.len()
     }
 
-    /// Nothing was found, and where that was asked for, every cell was hit.
+    /// Returns whether no seed failed and, with `--require-coverage`, every coverage cell was hit.
     pub(super) fn is_clean(&self) -> bool {
         self.failed_seeds.is_empty() && (!self.arguments.require_coverage || self.uncovered_cells().is_empty())
     }
 
-    /// Cells of fault × role × phase that were never hit.
+    /// Returns the cells of fault × role × phase that were never hit.
     fn uncovered_cells(&self) -> Vec<String> {
         let fault_counts =
             InjectedFault::all().filter(|injected| !self.arguments.without_faults.contains(&injected.fault));

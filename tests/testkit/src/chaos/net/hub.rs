@@ -80,8 +80,8 @@ pub fn remove_leftovers() -> Result<()> {
     Ok(())
 }
 
-/// Identifies a process by pid and start time, to guard against pid reuse. The executable is not usable for this: it
-/// can change, and is unreadable during an exec.
+/// Identifies a process by pid and start time, to guard against pid reuse. The executable's path cannot serve this
+/// purpose, because it can change and is unreadable during an exec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NamespaceOwner {
     pid: u32,

@@ -72,7 +72,6 @@ pub enum PacketFault {
 const HUB_ADDRESS: &str = "10.99.0.254";
 const REORDER_QUEUE_PACKETS_MAX: &str = "30";
 
-/// The network of a run.
 #[derive(Debug)]
 pub struct ChaosNetwork {
     /// Prefix of the namespace names, or `None` if all hosts use loopback.
@@ -124,7 +123,7 @@ impl ChaosNetwork {
         Ok(())
     }
 
-    /// Starts a DNS server for each host that resolves the node hostnames.
+    /// Starts one DNS server per host. The servers resolve the node hostnames.
     pub fn start_dns_servers(&mut self) -> Result<()> {
         for host in self.hosts.clone() {
             if let Some(namespace) = self.namespace(host) {

@@ -1,10 +1,12 @@
-//! From what the clients saw of one lock to operations with intervals.
+//! Converts the client history of one lock into operations with time intervals.
 //!
-//! Expiry becomes an operation: a grant may end from the last successful acquire, opening or renewal + ttl on, or from
-//! when somebody first asked for its end without being told what came of it; and it has ended when a grant that
-//! excludes it was answered. All of these are one operation, since all do the same. A grant that only a read shows was
-//! made for somebody who never heard of it. Who waits, and who was granted the lock without hearing of it, is in
-//! nobody's history: a refusal that they may explain is left out.
+//! Expiry is modeled as an operation. A grant may end once the TTL has passed since the last successful acquire,
+//! session open or renewal, or once a call that would end it was invoked and its outcome is unknown. It must have ended
+//! by the time a conflicting grant completes. These cases all have the same effect, so they are represented by a single
+//! operation.
+//!
+//! A grant that appears only in a read was made to a client that never received the response. Waiters and such
+//! unobserved holders are not modeled, so a denial that they could explain is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,32 +20,30 @@ use super::search::Interval;
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record, Response};
 
-/// The operations of one lock.
+/// The operations on one lock.
 #[derive(Debug, Default)]
 pub(super) struct LockHistory {
     pub(super) intervals: Vec<Interval>,
-    /// Its tokens: a token's number is its place here.
+    /// The lock's fencing tokens, indexed by `TokenNumber`.
     pub(super) tokens: Vec<u64>,
-    /// Refusals that somebody unseen may explain.
+    /// Number of denials that an unobserved waiter or holder could explain.
     pub(super) skipped_denials: usize,
 }
 
-/// One grant, as far as it is known.
+/// A grant that appeared in the response to an acquire or a read.
 struct KnownGrant<'a> {
     token: u64,
     mode: Mode,
     lease: Option<&'a str>,
     replaces: Option<u64>,
     begin: Moment,
-    /// It was granted by then.
+    /// Upper bound on the time of the grant.
     granted_by: Moment,
-    /// What the clients did with it.
     token_history: Option<&'a TokenHistory<'a>>,
 }
 
 const FOREVER: Moment = Moment(u64::MAX);
 
-/// Builds the history of one lock from its records.
 pub(super) fn build_lock_history<'a>(
     facts: &'a Facts<'a>,
     leases: &LeaseIndex<'a>,
@@ -70,7 +70,7 @@ pub(super) fn build_lock_history<'a>(
     builder.history
 }
 
-/// All grants of the lock that anybody has seen, in token order.
+/// Returns all grants of the lock that any client observed, in token order.
 fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGrant<'a>> {
     let mut known: BTreeMap<u64, KnownGrant<'a>> = BTreeMap::new();
     for record in records {
@@ -108,7 +108,7 @@ fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGr
     known.into_values().collect()
 }
 
-/// By when each grant was over because a later one that excludes it was answered.
+/// Returns, for each grant, the time by which it had ended because a later conflicting grant had completed.
 fn superseded_times(known: &[KnownGrant<'_>]) -> Vec<Option<Moment>> {
     let mut earliest: BTreeMap<Mode, Moment> = BTreeMap::new();
     let mut superseded_at: Vec<Option<Moment>> = known
@@ -139,18 +139,18 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         self.history.intervals.push(Interval { operation, begin, end });
     }
 
-    /// An answered call.
+    /// Adds an operation that spans the duration of a completed call.
     fn add_completed(&mut self, record: &Record, operation: Operation) {
         self.add(operation, record.invoked_at, record.completed_at);
     }
 
     fn lease_number(&mut self, lease: Option<&'a str>) -> LeaseNumber {
         let next = self.lease_numbers.len() as LeaseNumber;
-        // One that nobody knows is nobody's.
+        // An unknown lease gets a number that no real lease has.
         lease.map_or(LeaseNumber::MAX, |lease| *self.lease_numbers.entry(lease).or_insert(next))
     }
 
-    /// The grant, and how it may have ended.
+    /// Adds the operations for a grant and for the ways in which it may have ended.
     fn add_grant(&mut self, grant: &KnownGrant<'a>, superseded_at: Option<Moment>) {
         let token = self.token_numbers[&grant.token];
         let replaces = grant.replaces.and_then(|replaced| self.token_numbers.get(&replaced).copied());
@@ -164,7 +164,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         for record in release_calls {
             match (&record.call, &record.response) {
                 (Call::Release(_) | Call::ForceRelease(_), Response::Released(true)) => {
-                    // Two may be told so; it was released once.
+                    // Two calls may both report success, but the grant was released only once.
                     if released {
                         self.add_completed(record, Operation::IsNotHolder(token));
                     } else {
@@ -173,7 +173,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                     }
                     (known_end, released) = (true, true);
                 }
-                // The grant that came instead says so itself.
+                // The conversion's own `Grant` operation ends this grant.
                 (Call::Acquire(_), Response::Granted { .. }) => known_end = true,
                 (_, Response::Failed { .. } | Response::Held | Response::Deadlock | Response::WaitEnded) => {}
                 (_, response) => {
@@ -194,7 +194,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         }
     }
 
-    /// What became of the leases that held the lock.
+    /// Adds the closes and renewals of the leases that held the lock.
     fn leases(&mut self) {
         for (lease, number) in self.lease_numbers.clone() {
             let lease_facts = self.leases.get(lease);
@@ -210,7 +210,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         }
     }
 
-    /// What was only looked at.
+    /// Adds the read-only operation that a record implies, if any.
     fn add_observation(&mut self, record: &'a Record, blockers: &UnobservedBlockers) {
         let Some(complete) = record.completed_at else { return };
         match (&record.call, &record.response) {
@@ -225,7 +225,8 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                 }
             }
             (Call::AssumeHeld { token }, _) => {
-                // Whom somebody else, or it itself, made give it up, hears of that later.
+                // Skip the assumption if a call that ends the grant had already started: the holder only finds out
+                // later.
                 let token_history = self.facts.tokens.get(token);
                 let release_calls =
                     token_history.into_iter().flat_map(|token_history| self.facts.ending_calls(token_history));
@@ -251,8 +252,8 @@ fn is_single_try_lock(acquire: &Acquire) -> bool {
     acquire.wait_ms.is_none() && acquire.lock_count == 1 && acquire.replaces.is_none()
 }
 
-/// From when until when somebody may have been in the way of whom nothing is known: a wait, a grant whose answer was
-/// lost, a lock-delay.
+/// Intervals during which something outside the model may have blocked the lock: a waiter, a grant whose response was
+/// lost, or a lock delay.
 #[derive(Default)]
 struct UnobservedBlockers(Vec<(Moment, Moment)>);
 
@@ -262,7 +263,8 @@ impl UnobservedBlockers {
         for record in records {
             let Call::Acquire(acquire) = &record.call else { continue };
             let until = match &record.response {
-                // It waited, or was in nobody's way, until it was granted; its lock-delay may follow.
+                // Until it was granted, the request was either waiting or not blocking at all. Its lock delay may
+                // follow the grant.
                 Response::Granted { .. } if acquire.lock_delay_ms > 0 => FOREVER,
                 Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(FOREVER),
                 Response::Granted { .. } => continue,
@@ -270,14 +272,15 @@ impl UnobservedBlockers {
                 Response::Held | Response::Deadlock | Response::WaitEnded | Response::Failed { .. } => {
                     record.completed_at.unwrap_or(FOREVER)
                 }
-                // Its lease may have run out.
+                // The lease may have expired and started the lock delay.
                 _ if acquire.lock_delay_ms > 0 => FOREVER,
                 Response::Ended { .. } => record.completed_at.unwrap_or(FOREVER),
                 _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(FOREVER),
             };
             blockers.0.push((record.invoked_at, until));
         }
-        // A convert keeps the lock-delay of what it replaced, which may be anybody's.
+        // A conversion inherits the lock delay of the grant it replaced. If that grant is unknown or itself a
+        // conversion, assume that it has one.
         let delayed = |record: &&&Record| {
             let replaced = record.as_grant().and_then(|(acquire, ..)| acquire.replaces);
             replaced.is_some_and(|replaced| {
@@ -289,7 +292,7 @@ impl UnobservedBlockers {
         blockers
     }
 
-    /// Sorts them, each to end when the last of those that began no later has ended.
+    /// Sorts the intervals and replaces each end with the running maximum, so that `overlaps` can use a binary search.
     fn build_index(&mut self) {
         self.0.sort_unstable();
         let mut last = Moment::default();

@@ -1,4 +1,4 @@
-//! What the clients' histories say about leases and cancels, looked up once for all locks.
+//! Indexes the leases and cancels in the client history once for all locks.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,21 @@ use super::super::facts::{Facts, LeaseHistory};
 use crate::clock::Moment;
 use crate::history::{Call, Record, Response};
 
-/// What is known of one lease or session.
+/// The client history of one lease or session, summarized.
 #[derive(Default)]
 pub(super) struct LeaseFacts<'a> {
-    /// It lives until then at least, once it has begun.
+    /// Once created, the lease lives at least until this time.
     guaranteed_until: Option<Moment>,
-    /// From when on somebody may have closed it without knowing.
+    /// The start of the earliest call that may have closed the lease without reporting so.
     earliest_close: Option<Moment>,
-    /// Calls that closed it.
     pub(super) successful_closes: Vec<&'a Record>,
-    /// Answers that it is gone.
+    /// Renewals that reported the lease as gone.
     pub(super) failed_renewals: Vec<&'a Record>,
-    /// Answers that it lives, where it hangs on one lock alone.
+    /// Successful renewals, if the lease covers exactly one lock.
     pub(super) single_lock_renewals: Vec<&'a Record>,
 }
 
-/// All leases, and the cancels.
+/// All leases by id, and the completion times of cancels.
 pub(super) struct LeaseIndex<'a> {
     leases: BTreeMap<&'a str, LeaseFacts<'a>>,
     canceled_at: BTreeMap<RequestId, Moment>,
@@ -44,17 +43,17 @@ impl<'a> LeaseIndex<'a> {
         self.leases.get(lease)
     }
 
-    /// From when on a lease may have run out, for a grant that was asked for at `begin`.
+    /// Returns the earliest time at which the lease may have expired, for a grant requested at `begin`.
     pub(super) fn earliest_expiry(&self, lease: &str, begin: Moment) -> Moment {
         self.get(lease).and_then(|lease| lease.guaranteed_until).unwrap_or(begin).max(begin)
     }
 
-    /// From when on somebody may have closed it without hearing so.
+    /// Returns the earliest time at which a call may have closed the lease without reporting so.
     pub(super) fn earliest_close(&self, lease: &str) -> Moment {
         self.get(lease).and_then(|lease| lease.earliest_close).unwrap_or(Moment(u64::MAX))
     }
 
-    /// By when the wait or the grant of a request was over because its cancel was answered.
+    /// Returns when the request's cancel completed. Its wait or grant had ended by then.
     pub(super) fn canceled_at(&self, request: RequestId) -> Option<Moment> {
         self.canceled_at.get(&request).copied()
     }
@@ -64,7 +63,7 @@ impl<'a> LeaseFacts<'a> {
     fn from_history(lease_history: &LeaseHistory<'a>) -> Self {
         let mut lease =
             Self { guaranteed_until: lease_history.guaranteed_until.map(|(until, _)| until), ..Self::default() };
-        // Its own acquire names how many locks it is for; a session is for any number.
+        // The acquire that created a lease specifies its number of locks. A session can hold any number.
         let is_single_lock = lease_history
             .extensions
             .iter()

@@ -1,6 +1,8 @@
-//! A general linearizability check beside the invariants: is there one order of everything that clients did to a lock,
-//! in which each call happens at one moment between its sending and its answer? It knows nothing of logs, only what the
-//! lock is ([`model`]); expiry is an operation of its own ([`history`]); the search is a standard one ([`search`]).
+//! A general linearizability check that complements the specific invariants. For each lock, it searches for a total
+//! order of all client calls in which each call takes effect at some point between its invocation and its response.
+//!
+//! The check does not use the logs. [`model`] specifies the lock, [`history`] turns calls and expiries into operations,
+//! and [`search`] implements a standard search algorithm.
 
 mod history;
 mod leases;
@@ -19,13 +21,13 @@ use super::facts::Facts;
 use super::report::{Invariant::Linearizable, Report};
 use crate::history::Record;
 
-/// Places that the search may look at for each operation of a lock, …
+/// Number of states that the search may visit per operation on a lock.
 const STATES_PER_OPERATION_MAX: usize = 64;
-/// … and for a lock in any case, …
+/// Lower bound on the state budget for a lock.
 const STATES_MIN: usize = 100_000;
-/// … and at most: sixteen bytes each, and what the set of them needs.
+/// Upper bound on the state budget for a lock. Each state takes 16 bytes plus the overhead of the hash set.
 const STATES_MAX: usize = 4_000_000;
-/// Locks in a hundred that may be too hard to decide.
+/// Percentage of locks for which the search may exhaust its budget.
 const UNDECIDED_PERCENT_MAX: usize = 1;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {

@@ -1,49 +1,46 @@
-//! What one lock may do, one operation after the other, without time.
+//! The sequential specification of a single lock, with no notion of time.
 
 use leasehold_reference::are_compatible;
 use leasehold_state_machine::Mode;
 
-/// A token's place among those of its lock that anybody has seen, from the smallest.
+/// The index of a token among the observed tokens of its lock, in ascending order.
 pub(super) type TokenNumber = u32;
-/// A lease or session that held the lock.
+/// Identifies a lease or session that held the lock.
 pub(super) type LeaseNumber = u32;
 
-/// One operation on one lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// The lock was granted, in place of another grant where it is a convert.
+    /// The lock was granted. A conversion replaces an earlier grant.
     Grant {
-        /// Its token.
         token: TokenNumber,
-        /// How it is held.
         mode: Mode,
-        /// What it hangs on.
+        /// The lease or session that the grant is attached to.
         lease: LeaseNumber,
-        /// The grant that it replaces.
+        /// The replaced grant, if this is a conversion.
         replaces: Option<TokenNumber>,
     },
-    /// The grant may have ended, for whatever reason; it is over afterwards.
+    /// Ends the grant for any reason, unless it has already ended.
     EndGrant(TokenNumber),
     /// A release ended the grant.
     Release(TokenNumber),
     /// The lease or session was closed.
     CloseLease(LeaseNumber),
-    /// The token was said to hold the lock.
+    /// The token was observed to hold the lock.
     IsHolder(TokenNumber),
-    /// The token was said not to hold it any more.
+    /// The token was observed to no longer hold the lock.
     IsNotHolder(TokenNumber),
-    /// A lease that hangs on this lock alone was said to live.
+    /// A lease that covers only this lock was reported as alive.
     LeaseAlive(LeaseNumber),
-    /// The lease or session was said to be gone.
+    /// The lease or session was reported as gone.
     LeaseGone(LeaseNumber),
-    /// A try in this mode was told that the lock is held.
+    /// A try-lock in this mode was denied.
     Denied(Mode),
-    /// A read showed these holders, in order, and no others.
+    /// A read returned exactly these holders, in order.
     Read(Vec<TokenNumber>),
 }
 
 impl Operation {
-    /// With the tokens' own numbers.
+    /// Describes the operation using the real fencing tokens instead of their indexes.
     pub(super) fn describe(&self, tokens: &[u64]) -> String {
         let token = |number: &TokenNumber| tokens[*number as usize];
         match self {
@@ -64,8 +61,8 @@ impl Operation {
         }
     }
 
-    /// Whether it may be that it cannot happen while this one holds the lock, or would do what another operation has to
-    /// do.
+    /// Returns whether `holder` may prevent this operation, or whether the operation would remove a holder that another
+    /// operation has to remove.
     pub(super) fn is_blocked_by(&self, holder: &Holder) -> bool {
         match self {
             Self::Grant { mode, .. } => !matches!((mode, holder.mode), (Mode::Shared, Mode::Shared)),
@@ -76,7 +73,6 @@ impl Operation {
         }
     }
 
-    /// Whether it only looks.
     pub(super) fn is_read_only(&self) -> bool {
         match self {
             Self::Grant { .. } | Self::EndGrant(_) | Self::Release(_) | Self::CloseLease(_) => false,
@@ -90,7 +86,6 @@ impl Operation {
     }
 }
 
-/// Who holds the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Holder {
     pub(super) token: TokenNumber,
@@ -98,17 +93,16 @@ pub(super) struct Holder {
     pub(super) lease: LeaseNumber,
 }
 
-/// The lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct LockModel {
-    /// In token order.
+    /// Sorted by token.
     holders: Vec<Holder>,
-    /// Tokens come in order: the next one.
+    /// The token of the next grant. Tokens are granted in order.
     next_token: TokenNumber,
 }
 
 impl LockModel {
-    /// What the operation makes of the lock; None where it cannot happen now.
+    /// Returns the state after `operation`, or `None` if the operation is not possible in this state.
     pub(super) fn apply(&self, operation: &Operation) -> Option<Self> {
         match operation {
             Operation::Grant { token, mode, lease, replaces } => {
@@ -131,7 +125,7 @@ impl LockModel {
         }
     }
 
-    /// Whether an operation that only looks is right now. (Of others it tells nothing.)
+    /// Returns whether a read-only operation matches the current state. Always returns false for other operations.
     pub(super) fn is_consistent_with(&self, observation: &Operation) -> bool {
         match observation {
             Operation::IsHolder(token) => self.is_held_by(*token),
@@ -146,22 +140,20 @@ impl LockModel {
         }
     }
 
-    /// Whether the end of a grant would change nothing, now and later.
+    /// Returns whether the grant was made and has ended, so that ending it again can never have an effect.
     pub(super) fn has_ended(&self, token: TokenNumber) -> bool {
         token < self.next_token && !self.is_held_by(token)
     }
 
-    /// Those who hold it.
     pub(super) fn holders(&self) -> impl Iterator<Item = &Holder> {
         self.holders.iter()
     }
 
-    /// The next token.
     pub(super) fn next_token(&self) -> TokenNumber {
         self.next_token
     }
 
-    /// The tokens of those who hold it.
+    /// Returns the tokens of the current holders.
     pub(super) fn tokens(&self) -> impl Iterator<Item = TokenNumber> + '_ {
         self.holders.iter().map(|holder| holder.token)
     }
@@ -175,8 +167,8 @@ impl LockModel {
         Self { holders, next_token: self.next_token }
     }
 
-    /// Whether one more may hold it in this mode. The holders go together already, so they count as one holder of all
-    /// their permits.
+    /// Returns whether another holder can be added in this mode. The current holders are already compatible with each
+    /// other, so they are treated as a single holder of all their permits.
     fn can_grant(&self, mode: Mode) -> bool {
         let holders = self.holders.iter().map(|holder| holder.mode);
         let combined = holders.reduce(|one, other| match (one, other) {

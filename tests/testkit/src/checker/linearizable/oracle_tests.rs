@@ -1,5 +1,5 @@
-//! The search against stateright's, which tries everything and remembers nothing: too slow for real histories, and
-//! right.
+//! Compares the search with stateright's exhaustive search, which has no memoization. It is too slow for real
+//! histories, but is trusted to be correct.
 
 use leasehold_state_machine::Mode;
 use rand::rngs::StdRng;
@@ -17,7 +17,7 @@ impl SequentialSpec for Spec {
     type Op = Operation;
     type Ret = ();
 
-    /// Of operations that may also never happen: one that cannot happen does not.
+    /// Called for operations without a response, which may never take effect. An impossible operation is ignored.
     fn invoke(&mut self, operation: &Operation) {
         if let Some(after) = self.0.apply(operation) {
             self.0 = after;
@@ -59,7 +59,7 @@ fn random_mode(random: &mut StdRng) -> Mode {
     }
 }
 
-/// A short history, possible or not, that is at least tempting.
+/// Generates a short, plausible history that may or may not be linearizable.
 fn random_history(random: &mut StdRng) -> Vec<Interval> {
     let grants = random.random_range(1..=3_u32);
     let mut intervals = Vec::new();
@@ -102,7 +102,7 @@ fn random_history(random: &mut StdRng) -> Vec<Interval> {
     intervals
 }
 
-/// Takes longer than 5 s: 20,000 histories, and a search that remembers nothing.
+/// Takes longer than 5 s: checks 20,000 histories with a search that has no memoization.
 #[test]
 fn search_agrees_with_stateright_on_short_histories() {
     let mut counts = [0, 0];

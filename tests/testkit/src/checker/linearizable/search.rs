@@ -1,41 +1,47 @@
-//! Is there an order? The search of Wing and Gong with the memory of Lowe ("Testing for linearizability", 2017):
-//! operations are placed one after the other, each within its interval, and what was reached before is not searched
-//! again.
+//! Searches for a linearization using Wing and Gong's algorithm with Lowe's memoization ("Testing for linearizability",
+//! 2017). Operations are linearized one at a time, each within its interval, and states that were already visited are
+//! skipped.
 //!
-//! Three things make it fast on locks. An operation that only looks, and is right now, is placed at once and never
-//! reconsidered: as it changes nothing, no order is lost. Tokens come in order, so there is never more than one grant
-//! that may be next. And what takes a holder away is placed only when there is no other way on, and only if that holder
-//! is in the way of what comes next: done earlier it would allow nothing that it does not allow then. (Of forty dead
-//! readers each may have gone at any time; in every order of their ends the lock is the same when a writer comes.) The
-//! bound is in places tried, not in time: the same history has the same answer on every machine.
+//! Three optimizations make it fast for locks:
+//!
+//! - A read-only operation that matches the current state is linearized immediately and never reconsidered. It changes
+//!   nothing, so this rules out no order.
+//! - Tokens are granted in order, so at most one grant can come next.
+//! - An operation that removes a holder is tried only when nothing else makes progress, and only if that holder blocks
+//!   what comes next. Removing it earlier would not allow any additional order. For example, 40 dead readers may have
+//!   expired in any order, but the state is the same when a writer arrives.
+//!
+//! The search is bounded by the number of states rather than by time, so a history has the same result on every
+//! machine.
 
 use std::collections::HashSet;
 
 use super::model::{Holder, LockModel, Operation};
 use crate::clock::Moment;
 
-/// An operation and when it can have happened.
+/// An operation and the interval in which it may have taken effect.
 #[derive(Debug, Clone)]
 pub(super) struct Interval {
     pub(super) operation: Operation,
     pub(super) begin: Moment,
-    /// None: at any time from `begin` on, or never.
+    /// `None` if the operation may take effect at any time from `begin` on, or never.
     pub(super) end: Option<Moment>,
 }
 
-/// What the search came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SearchResult {
-    /// There is an order.
     Linearizable,
-    /// There is none: the operation (its place in the input) that no order gets past, and the tokens that hold the lock
-    /// there.
-    NotLinearizable { stuck_operation: usize, holders: Vec<u32> },
-    /// The bound was reached first.
+    /// No linearization exists. Contains the input index of the operation that no order gets past, and the tokens that
+    /// hold the lock at that point.
+    NotLinearizable {
+        stuck_operation: usize,
+        holders: Vec<u32>,
+    },
+    /// The state budget was exhausted.
     Undecided,
 }
 
-/// One end of an operation, in a list by time from which what was placed is taken out.
+/// The start or end of an operation, in a doubly linked list ordered by time. Linearized operations are unlinked.
 #[derive(Debug, Clone, Copy)]
 struct Event {
     operation: usize,
@@ -44,42 +50,42 @@ struct Event {
     next: usize,
 }
 
-/// The list's head: its `next` is the first event.
+/// The sentinel of the list. Its `next` is the first event.
 const HEAD: usize = 0;
 
 struct Search<'a> {
     intervals: &'a [Interval],
     events: Vec<Event>,
-    /// Where the begin and the end of an operation are among the events.
+    /// The indexes of each operation's start and end in `events`.
     event_indexes: Vec<(usize, usize)>,
     lock: LockModel,
-    /// Operations that must still be placed.
+    /// Number of operations that must still be linearized.
     remaining: usize,
-    /// Identifies the set of placed operations.
+    /// Hash of the set of linearized operations.
     linearized_hash: u128,
     visited: HashSet<u128>,
     frames: Vec<SearchFrame>,
 }
 
-/// One operation that changed the lock.
+/// A backtracking point: one linearized operation that changed the lock.
 struct SearchFrame {
     event: usize,
     pass: SearchPass,
     lock_before: LockModel,
-    /// Placed right after it: they only look.
+    /// The read-only operations that were linearized right after this one.
     observations: Vec<usize>,
 }
 
-/// What is tried at a place of the search.
+/// Selects which operations are tried in a search state.
 #[derive(Debug, Clone, Copy)]
 enum SearchPass {
-    /// Everything that takes no holder away.
+    /// Operations that do not remove a holder.
     NonReleasing,
-    /// What takes one away that is in the way of what comes before this event or ends there.
+    /// Operations that remove a holder that blocks an operation starting before `blocked_event` or ending at it.
     Releasing { blocked_event: usize },
 }
 
-/// Searches for an order of the operations, in at most so many places.
+/// Searches for a linearization of the operations, visiting at most `states_max` states.
 pub(super) fn search(intervals: &[Interval], states_max: usize) -> SearchResult {
     let mut search = Search::new(intervals);
     let mut furthest = (usize::MAX, 0, Vec::new());
@@ -104,12 +110,12 @@ pub(super) fn search(intervals: &[Interval], states_max: usize) -> SearchResult 
             }
             continue;
         }
-        // The end of what is not placed, or of the list.
+        // Reached the end of an operation that is not linearized yet, or the end of the list.
         if matches!(pass, SearchPass::NonReleasing) {
             (at, pass) = (search.events[HEAD].next, SearchPass::Releasing { blocked_event: at });
             continue;
         }
-        // The way here was wrong.
+        // Both passes failed, so backtrack.
         if at != HEAD && search.remaining < furthest.0 {
             furthest = (search.remaining, event.operation, search.lock.tokens().collect());
         }
@@ -123,7 +129,7 @@ pub(super) fn search(intervals: &[Interval], states_max: usize) -> SearchResult 
 
 impl<'a> Search<'a> {
     fn new(intervals: &'a [Interval]) -> Self {
-        // At one moment what begins comes before what ends: they overlap.
+        // At equal times, starts sort before ends, so the operations count as concurrent.
         let mut order: Vec<(Moment, bool, usize)> = Vec::with_capacity(2 * intervals.len());
         for (operation, interval) in intervals.iter().enumerate() {
             order.push((interval.begin, false, operation));
@@ -151,7 +157,7 @@ impl<'a> Search<'a> {
         Self { intervals, events, event_indexes, lock, remaining, linearized_hash: 0, visited, frames }
     }
 
-    /// Whether an operation is to be tried in this pass.
+    /// Returns whether the operation should be tried in this pass.
     fn is_candidate(&self, operation: usize, pass: SearchPass) -> bool {
         let is_released = |holder: &Holder| match &self.intervals[operation].operation {
             Operation::EndGrant(token) | Operation::Release(token) => holder.token == *token,
@@ -174,8 +180,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether this holder may hinder what has to be placed by this event, what else can be placed before it, or the
-    /// next grant.
+    /// Returns whether `holder` may block the operation that ends at `blocked_event`, a read-only operation that starts
+    /// before it, or the next grant.
     fn is_blocking(&self, holder: &Holder, blocked_event: usize) -> bool {
         let is_blocked = |operation: usize| self.intervals[operation].operation.is_blocked_by(holder);
         if blocked_event != HEAD && is_blocked(self.events[blocked_event].operation) {
@@ -196,13 +202,13 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Whether placing an operation leads to where the search has not been. Notes it.
+    /// Records the state that results from linearizing the operation. Returns whether that state is new.
     fn mark_visited(&mut self, operation: usize, next: &LockModel) -> bool {
         let holders = next.tokens().fold(0, |sum, token| sum ^ hash_member(token.into(), 1));
         self.visited.insert((self.linearized_hash ^ hash_member(operation as u64, 0)) ^ holders)
     }
 
-    /// Places an operation that changes the lock, and then what only looks and is right now.
+    /// Linearizes an operation that changes the lock, followed by all read-only operations that match the new state.
     fn linearize(&mut self, event: usize, pass: SearchPass, next: LockModel) {
         self.lift(event);
         let lock_before = std::mem::replace(&mut self.lock, next);
@@ -210,7 +216,7 @@ impl<'a> Search<'a> {
         self.frames.push(SearchFrame { event, pass, lock_before, observations });
     }
 
-    /// Takes the last change back. Returns where it was, and in which pass; None when there is none.
+    /// Undoes the last change and returns its event and pass, or `None` if there is nothing to undo.
     fn backtrack(&mut self) -> Option<(usize, SearchPass)> {
         let frame = self.frames.pop()?;
         for observation in frame.observations.into_iter().rev() {
@@ -221,7 +227,7 @@ impl<'a> Search<'a> {
         Some((frame.event, frame.pass))
     }
 
-    /// Places everything that changes nothing and is right now.
+    /// Linearizes every pending operation that changes nothing and matches the current state.
     fn linearize_observations(&mut self) -> Vec<usize> {
         let mut linearized = Vec::new();
         let mut at = self.events[HEAD].next;
@@ -235,7 +241,8 @@ impl<'a> Search<'a> {
                 self.lift(at);
                 linearized.push(at);
             }
-            // What was taken out still knows what came after it, unless that was its own end.
+            // An unlinked event still points to its successor. Skip the successor if it is the operation's own end,
+            // which was unlinked too.
             at = self.events[at].next;
             if is_consistent && at == self.event_indexes[operation].1 {
                 at = self.events[at].next;
@@ -244,7 +251,7 @@ impl<'a> Search<'a> {
         linearized
     }
 
-    /// Takes an operation out of the list.
+    /// Unlinks both events of an operation from the list.
     fn lift(&mut self, begin: usize) {
         let operation = self.events[begin].operation;
         self.linearized_hash ^= hash_member(operation as u64, 0);
@@ -256,7 +263,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Puts it back. Only in the reverse order of [`Self::lift`].
+    /// Relinks an operation. Calls must be made in the reverse order of [`Self::lift`].
     fn unlift(&mut self, begin: usize) {
         let operation = self.events[begin].operation;
         self.linearized_hash ^= hash_member(operation as u64, 0);
@@ -269,9 +276,9 @@ impl<'a> Search<'a> {
     }
 }
 
-/// A number that stands for a member of a set: sets are told apart by the exclusive or of their members'.
+/// Hashes one member of a set. The hash of the set is the XOR of its members' hashes.
 fn hash_member(value: u64, kind: u64) -> u128 {
-    // SplitMix64, twice with other constants.
+    // Two rounds of SplitMix64 with different seeds.
     let scramble = |seed: u64| {
         let mut x = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
         x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -1,4 +1,4 @@
-//! Histories of one lock that are in order, and planted ones beside them that are not.
+//! Pairs of linearizable and deliberately non-linearizable histories of one lock.
 
 use leasehold_state_machine::Mode;
 
@@ -9,7 +9,7 @@ use crate::history::{Acquire, Call, Release, Renew, Response};
 const EXCLUSIVE: Mode = Mode::Exclusive;
 const SHARED: Mode = Mode::Shared;
 
-/// Token 1 is granted and released, token 2 follows.
+/// Token 1 is granted and released, and then token 2 is granted.
 fn two_successive_holders(second_completed: u64) -> Fixture {
     Fixture::default().granted("a", 1, 0, 10).released("a", 1, 50, 60).granted("a", 2, 15, second_completed)
 }
@@ -87,8 +87,8 @@ fn release_without_response_may_take_effect_any_time_after_send() {
     lost(400).read("a", 501, 502, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
 }
 
-/// Seed 32 of the short chaos runs, 2026-12-20: the leader went away while the second call was under way, so that it
-/// was told of what the first one had done.
+/// The leader failed while the second call was in flight, so that call reported the effect of the first (found by seed
+/// 32 of the short chaos runs).
 #[test]
 fn retried_release_may_take_effect_at_first_attempt() {
     let lost = || {
@@ -108,7 +108,7 @@ fn retried_release_may_take_effect_at_first_attempt() {
 #[test]
 fn grant_observed_only_by_read_is_checked() {
     let read = |done| Fixture::default().read("a", 0, 10, 0, &[(1, EXCLUSIVE)]).granted("a", 2, 20, done);
-    // When it ends nobody knows.
+    // The end of this grant is unknown.
     read(30).assert_holds(Linearizable);
     read(30).read("a", 31, 40, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
 }
@@ -186,7 +186,7 @@ fn lease_lost_before_expiry_is_detected() {
 
 #[test]
 fn undecided_search_is_reported_as_violation() {
-    // Many that nobody can tell apart, and an impossible read at the end.
+    // Many indistinguishable holders, followed by an impossible read.
     let mut fixture = Fixture::default();
     for token in 1..=40 {
         fixture = fixture.granted_with("a", token, 0, 10, |acquire| acquire.mode = SHARED);

@@ -1,6 +1,6 @@
-//! Judges the responses that all WebSocket clients receive, in true time.
+//! Checks the responses that all WebSocket clients receive, in true time.
 //!
-//! Until the time in a response has passed, or its client starts to release:
+//! Until the TTL in a response has passed, or the client starts to release:
 //!
 //! - after `held`, no other hold gets the lock;
 //! - after `waiting`, no hold that began later gets the lock;
@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::clock::Moment;
 use crate::sim::monitor::Monitor;
 
-/// What happened to WebSocket clients. The counts show that a run covered each case.
+/// An event on a WebSocket client. The counts show whether a run covered each case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WebSocketEvent {
@@ -40,7 +40,7 @@ pub enum WebSocketEvent {
 struct HoldGuarantee {
     lock: String,
     began_at: Moment,
-    /// Since when the hold has had its queue position without a gap.
+    /// The start of the hold's current uninterrupted time in the queue.
     queued_since: Moment,
     /// The fencing token, and when the client first received it.
     grant: Option<(u64, Moment)>,
@@ -103,7 +103,7 @@ impl HoldChecker {
 
     pub(super) fn record_held(&self, id: &str, token: u64, until: Moment) {
         self.update(id, |hold, now| {
-            // A queue position promises nothing about the length of the grant.
+            // The TTL of a queue position does not carry over to the grant.
             hold.guaranteed_until = if hold.grant.is_some() { hold.guaranteed_until.max(until) } else { until };
             (hold.grant.get_or_insert((token, now)).0 != token).then_some("the token of a hold changed")
         });
@@ -134,7 +134,7 @@ impl HoldChecker {
         self.record_violation(format_args!("a valid request was rejected: {request}: {error}"));
     }
 
-    /// Applies `change` to a hold, and reports the problem that it returns.
+    /// Applies `change` to a hold, and records a violation if it returns a problem.
     fn update(&self, id: &str, change: impl FnOnce(&mut HoldGuarantee, Moment) -> Option<&'static str>) {
         let mut holds = self.holds.lock();
         let hold = holds.by_id.get_mut(id).expect("the hold has begun");
@@ -148,7 +148,8 @@ impl HoldChecker {
     }
 }
 
-/// Returns the promise to `first` that the grant of `second` breaks. Both are holds of the same lock.
+/// Describes how the grant of `second` violates the guarantee of `first`, if it does. Both must be holds of the same
+/// lock.
 fn find_conflict(first: &HoldGuarantee, second: &HoldGuarantee) -> Option<&'static str> {
     let (token, granted) = second.grant?;
     let is_guaranteed = granted < first.guaranteed_until;

@@ -1,7 +1,7 @@
 //! The client side of `/v1/connect`.
 //!
-//! tungstenite draws its frame masks outside the seed. They change neither the length nor the timing of a frame, so
-//! runs stay deterministic.
+//! tungstenite's frame masks are not derived from the seed. They affect neither the length nor the timing of a frame,
+//! so runs stay deterministic.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -87,13 +87,13 @@ impl Connection {
         response.await.ok()
     }
 
-    /// Drops the socket without a close frame, whatever is in flight.
+    /// Drops the socket without a close frame, even if requests are in flight.
     pub(super) fn abort(&self) {
         self.task.abort();
     }
 }
 
-/// Sends the accumulated requests in one message, and routes the responses, until the connection ends.
+/// Batches queued requests into one message and dispatches the responses, until the connection ends.
 async fn multiplex(mut socket: Socket, mut queue: mpsc::UnboundedReceiver<Request>) -> Option<()> {
     let (mut pending, mut batch, mut n) = (BTreeMap::new(), Vec::new(), 0_u64);
     loop {
@@ -124,7 +124,7 @@ async fn multiplex(mut socket: Socket, mut queue: mpsc::UnboundedReceiver<Reques
     }
 }
 
-/// Provides the one connection that the workers of a host share. Each new one goes to a random node.
+/// Provides the connection that all workers on a host share. Each new connection goes to a random node.
 pub(super) struct Connector {
     network: SimNetwork,
     state: Mutex<(StdRng, Option<Rc<Connection>>)>,
@@ -135,7 +135,7 @@ impl Connector {
         Self { network: SimNetwork::local(), state: Mutex::new((random, None)) }
     }
 
-    /// Returns the current connection, and replaces it first if it is the one that `failed`.
+    /// Returns the current connection, reconnecting first if it is the `failed` one.
     pub(super) async fn get(&self, failed: Option<Rc<Connection>>) -> Rc<Connection> {
         let mut state = self.state.lock().await;
         let (random, current) = &mut *state;

@@ -1,6 +1,6 @@
 //! Clients that contend for locks over `/v1/connect`, with several holds on each connection.
 //!
-//! [`connection`] has the transport, [`worker`] the life of a hold, and [`checker`] judges the responses (C16).
+//! [`connection`] implements the transport, [`worker`] runs the holds, and [`checker`] checks the responses (C16).
 
 mod checker;
 mod connection;

@@ -1,5 +1,5 @@
-//! Runs one hold after another as the clients do (tests/vectors/README.md), and sometimes as a client that stalls or
-//! crashes. A hold that is abandoned expires, which shows whether its last response promised too much.
+//! Runs one hold after another like the real clients (tests/vectors/README.md), and sometimes like a client that stalls
+//! or crashes. An abandoned hold expires, which reveals whether its last response overstated the TTL.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -17,9 +17,9 @@ use crate::clock::Moment;
 
 const LOCK_COUNT: u32 = 3;
 const TTLS_MS: [u64; 3] = [400, 900, 2_400];
-/// A response is late this long after its `wait_ms`. It covers a commit between distant sites.
+/// How long to wait for a response beyond its `wait_ms`. This is enough for a commit across distant sites.
 const RESPONSE_SLACK_MS: u64 = 1_000;
-/// One request in this many has its connection cut while it is in flight.
+/// One in this many requests has its connection dropped while it is in flight.
 const DISCONNECT_ONE_IN: u32 = 50;
 
 #[derive(Deserialize)]
@@ -73,7 +73,7 @@ impl<'a> HoldWorker<'a> {
                     self.checker.record_waiting(&id, sent.plus_ms(left_ms));
                     match self.random.random_range(0..40) {
                         0 => return self.checker.record_event(WebSocketEvent::Abandoned),
-                        // The later the long poll follows, the more of the TTL the node must deduct.
+                        // The later the long poll is sent, the more the node must deduct from the TTL.
                         1..10 => self.pause(0..ttl_ms / 4).await,
                         _ => {}
                     }
@@ -102,7 +102,7 @@ impl<'a> HoldWorker<'a> {
         while self.call("release", &json!({ "id": id }), 0, &mut failed).await.is_none() {}
     }
 
-    /// Makes one attempt, and returns its send time and its response. After a failure, `failed` has the connection.
+    /// Makes one attempt and returns its send time and response. On failure, stores the connection in `failed`.
     async fn call(
         &mut self,
         call: &'static str,

@@ -1,4 +1,4 @@
-//! What the tasks of one client share: its id, its counters, its connections.
+//! State shared by the tasks of one client: its id, request counters and connections.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,14 +13,14 @@ use tonic_types::StatusExt;
 
 use super::connections::ConnectionPool;
 
-/// How long a call may take that does not wait for a lock.
+/// Timeout for calls that do not wait for a lock.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct RawGrpcClient {
     pub(super) connections: ConnectionPool,
     pub(super) observer: Option<Arc<dyn Observer>>,
     client_id: u64,
-    /// It says which of its counters are unanswered. Others leave that at 0, whatever else is under way.
+    /// Whether this client sets `lowest_unanswered`. Other clients leave it at 0 even with requests in flight.
     reports_lowest_unanswered: bool,
     counters: Mutex<RequestCounters>,
 }
@@ -42,7 +42,7 @@ impl RawGrpcClient {
         }
     }
 
-    /// A new request id, and what is said of those before it.
+    /// Returns a new request id and the value for `lowest_unanswered`.
     pub(super) fn next_request_id(&self) -> (v1::RequestId, u64) {
         let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
         counters.last += 1;
@@ -52,12 +52,12 @@ impl RawGrpcClient {
         (v1::RequestId { client: self.client_id, counter }, lowest.unwrap_or(0))
     }
 
-    /// Nobody waits for this one any more.
+    /// Marks a request as no longer awaiting a response.
     pub(super) fn finish_request(&self, request: v1::RequestId) {
         self.counters.lock().unwrap_or_else(PoisonError::into_inner).unanswered.remove(&request.counter);
     }
 
-    /// Any call but an acquire. None: nothing is known of its fate.
+    /// Makes any call other than an acquire. Returns `None` if the outcome is unknown.
     pub(super) async fn call(&self, node: usize, operation: Operation) -> Option<Answer> {
         let mut client = self.connections.lock_client(node, false).await?;
         let number = self.observer.as_ref().map(|observer| observer.sent(&operation));
@@ -86,7 +86,8 @@ impl RawGrpcClient {
         answer
     }
 
-    /// For the history. It goes on with the token that its file has by then.
+    /// Records a response in the history. After an authentication error, evicts the connection so that the next call
+    /// rereads the token file.
     pub(super) fn record_response(&self, node: usize, number: Option<u64>, answer: &Answer) {
         if matches!(answer, Answer::Error(error) if error.code == i32::from(Code::Unauthenticated)) {
             self.connections.evict(node);
@@ -97,15 +98,15 @@ impl RawGrpcClient {
     }
 }
 
-/// A call with its `grpc-timeout`.
+/// Builds a request with a `grpc-timeout`.
 pub(super) fn request_with_timeout<T>(timeout: Duration, body: T) -> Request<T> {
     let mut request = Request::new(body);
     request.set_timeout(timeout);
     request
 }
 
-/// What a node answered to a unary call, as a stream would have it. An error without its reason is no node's: the
-/// connection broke, or the time was over, and nothing is known.
+/// Converts the result of a unary call to the `Answer` that a stream would carry. Returns `None` for an error without a
+/// reason, which did not come from a node: the connection broke or the call timed out, so the outcome is unknown.
 pub(super) fn to_answer<T>(result: Result<Response<T>, Status>, body: impl FnOnce(T) -> Answer) -> Option<Answer> {
     match result {
         Ok(response) => Some(body(response.into_inner())),

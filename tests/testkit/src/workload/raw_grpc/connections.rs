@@ -1,4 +1,4 @@
-//! The connections of one client: a pool, as others have it.
+//! A per-client connection pool, like those of third-party clients.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,7 +13,7 @@ use tonic::transport::Endpoint;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One connection to each node, which all tasks share, and others that are used once.
+/// Keeps one shared connection per node, and opens dedicated connections on demand.
 pub(crate) struct ConnectionPool {
     dialer: Dialer,
     endpoints: Vec<String>,
@@ -31,17 +31,17 @@ impl ConnectionPool {
         }
     }
 
-    /// How many nodes it knows.
     pub(crate) fn node_count(&self) -> usize {
         self.endpoints.len()
     }
 
-    /// The stub of a node, on the shared connection or on one that ends with it. None: the node is not reached.
+    /// Returns a stub for a node, on the shared connection or on a dedicated one that closes with the stub. Returns
+    /// `None` if the node is unreachable.
     pub(crate) async fn lock_client(&self, node: usize, dedicated: bool) -> Option<LockServiceClient<AuthChannel>> {
         self.channel(node, dedicated).await.map(LockServiceClient::new)
     }
 
-    /// The same for any service.
+    /// Like `lock_client`, but returns a channel for any service.
     pub(crate) async fn channel(&self, node: usize, dedicated: bool) -> Option<AuthChannel> {
         let cached = || self.shared_channels.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
         let channel = match cached().filter(|_| !dedicated) {
@@ -54,8 +54,8 @@ impl ConnectionPool {
         Some(channel)
     }
 
-    /// A connection that gave no answer may be dead, and one that was denied has a token that has ended: the next call
-    /// has a new one.
+    /// Discards the shared connection to a node, so that the next call reconnects. A connection that got no response
+    /// may be dead, and one that failed authentication has a revoked token.
     pub(crate) fn evict(&self, node: usize) {
         self.shared_channels.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
     }

@@ -1,11 +1,11 @@
-//! Clients that are unlike ours: written from the .proto alone, on the bare stubs. They do what gRPC's retries and
-//! hedging, proxies, connection pools and careless programs do, and our library never does.
+//! Clients that use the raw gRPC stubs and rely only on the .proto file. They do things that our library never does,
+//! but that gRPC retries and hedging, proxies, connection pools and careless programs do.
 //!
-//! An acquire is sent again through another node before the first answer, as the next attempt or as the very same
-//! bytes, by unary call or by a stream of its own, and either send is dropped, timed out or never read. The first
-//! answer "granted" counts: from then on the client counts on the lock for its time to live from the first send, and
-//! says so. Fields keep the defaults of the .proto, several tasks share one client id, and any of them may end at any
-//! await.
+//! An acquire is resent through another node before the first response arrives, either as the next attempt or as an
+//! exact duplicate, and as a unary call or on its own stream. Any send may be dropped, time out or have its response
+//! ignored. The client uses the first grant that it receives, assumes that it holds the lock for the TTL from the first
+//! send, and records that assumption. Fields keep their protobuf defaults, several tasks share one client id, and any
+//! task may be canceled at any await point.
 
 mod client;
 mod connections;
@@ -23,11 +23,11 @@ use self::task::ClientTask;
 use super::{RAW_GRPC_CLIENT_ONE_IN, WorkloadOptions};
 use crate::history::RecordSink;
 
-/// Tasks that share one client id, at most.
+/// Maximum number of tasks that share one client id.
 const TASKS_MAX: u32 = 3;
 
-/// One such client at work until `stop`: it reaches the nodes as `through` says, and what it sends and hears is that
-/// one's observer's to record.
+/// Runs one raw gRPC client until `stop` is canceled. `client_options` provides the endpoints and the observer that
+/// records requests and responses.
 pub async fn run_raw_grpc_client(
     number: u32,
     client_options: &ClientOptions,

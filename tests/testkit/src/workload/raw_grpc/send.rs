@@ -1,4 +1,4 @@
-//! One send of an acquire, and what becomes of it.
+//! A single send of an acquire.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,33 +15,33 @@ use crate::clock::Moment;
 
 type LockStub = v1::lock_service_client::LockServiceClient<AuthChannel>;
 
-/// What becomes of it.
+/// How the client handles the response to a send.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ResponseHandling {
-    /// Its answer is waited for.
+    /// The client waits for the response.
     Awaited,
-    /// It is dropped after this: the call is cancelled, or the whole stream ends.
+    /// The client cancels the call, or closes the whole stream, after this duration.
     Dropped(Duration),
-    /// Its node knows that nobody waits longer than this.
+    /// The request carries this timeout, so the node is aware of it.
     TimedOut(Duration),
-    /// What it is answered is never read.
+    /// The client discards the response.
     Ignored,
 }
 
-/// How one is sent.
+/// How to perform one send.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SendPlan {
     pub(super) node: usize,
-    /// By a stream of its own, not by a unary call.
+    /// Whether to use a dedicated stream instead of a unary call.
     pub(super) uses_stream: bool,
-    /// On a connection of its own, which ends with it.
+    /// Whether to use a new connection that closes after this send.
     pub(super) dedicated_connection: bool,
     pub(super) handling: ResponseHandling,
 }
 
 impl RawGrpcClient {
-    /// Sends an acquire and waits for its answer, of which None is known where it has another fate. Dropped, it is
-    /// cancelled. `first` is when the first of its sends went out.
+    /// Sends an acquire and returns its response, or `None` if it fails or the plan discards it. Dropping the future
+    /// cancels the call. `first_sent_at` is set by the first send of the acquire.
     pub(super) async fn acquire(
         self: Arc<Self>,
         plan: SendPlan,
@@ -51,7 +51,7 @@ impl RawGrpcClient {
         let client = self.connections.lock_client(plan.node, plan.dedicated_connection).await?;
         first_sent_at.get_or_init(Moment::now);
         let number = self.observer.as_ref().map(|observer| observer.sent(&Operation::Acquire(request.clone())));
-        // However this ends, nobody listens after it.
+        // Record that the client stopped waiting, however this function exits.
         let _abandon_on_drop = self.observer.clone().zip(number).map(AbandonOnDrop);
         let time_limit = match plan.handling {
             ResponseHandling::TimedOut(after) => after,
@@ -83,7 +83,7 @@ impl RawGrpcClient {
     }
 }
 
-/// Tells the observer when it is dropped.
+/// On drop, notifies the observer that the client is no longer waiting for the response.
 struct AbandonOnDrop((Arc<dyn Observer>, u64));
 
 impl Drop for AbandonOnDrop {
@@ -97,7 +97,7 @@ async fn acquire_unary(mut client: LockStub, request: v1::AcquireRequest, time_l
     to_answer(client.acquire(request_with_timeout(time_limit, request)).await, Answer::Acquire)
 }
 
-/// The stream ends once this does.
+/// Sends an acquire on a new stream, which closes when this future completes or is dropped.
 async fn acquire_over_stream(
     mut client: LockStub,
     request: v1::AcquireRequest,

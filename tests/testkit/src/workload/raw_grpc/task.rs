@@ -1,4 +1,4 @@
-//! One task of such a client.
+//! One task of a raw gRPC client.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -19,11 +19,10 @@ use crate::clock::Moment;
 use crate::history::{Call, Record, RecordSink, Response};
 use crate::workload::WorkloadOptions;
 
-/// Between two sends of one acquire: the first answer is mostly still on its way.
+/// Delay between two sends of an acquire. It is short enough that the first response is usually still in flight.
 const RESEND_DELAY_MS: Range<u64> = 0..12;
-/// From the send of a wait to its end, beyond its own time.
+/// How long to wait for a response beyond the request's `wait_ms`.
 const RESPONSE_SLACK: Duration = Duration::from_secs(3);
-/// Ids of sessions begin there.
 const SESSION_ID_MIN: u128 = 1 << 64;
 
 pub(super) struct ClientTask {
@@ -32,22 +31,22 @@ pub(super) struct ClientTask {
     options: WorkloadOptions,
     sink: Arc<dyn RecordSink>,
     random: StdRng,
-    /// Sends of acquires, also of earlier ones that nobody waits for any more.
+    /// In-flight sends, including those of earlier acquires that are no longer awaited.
     sends: JoinSet<SendResult>,
     acquire_count: u64,
 }
 
-/// What one send of an acquire was told.
 struct SendResult {
     acquire_number: u64,
     response: Option<v1::AcquireResponse>,
 }
 
-/// What this client was told that it holds: one lock, or two.
+/// The grants from one acquire, for one or two locks.
 struct HeldGrants {
     grants: Vec<v1::Grant>,
     lease: String,
-    /// It counts on it until then. None: not yet, or no more.
+    /// The time until which the client assumes that it holds the locks. `None` if the grant is unconfirmed or the lease
+    /// was lost.
     local_deadline: Option<Moment>,
     request: Option<v1::RequestId>,
     attempt: u32,
@@ -56,7 +55,7 @@ struct HeldGrants {
 }
 
 impl HeldGrants {
-    /// Whoever has an answer needs no other one: gRPC's hedging, and every program that races two calls, cancels them.
+    /// Cancels the remaining sends, as gRPC hedging or any program that races two calls does once it has a response.
     fn abort_other_sends(&mut self) {
         self.other_sends.drain(..).for_each(|other| other.abort());
     }
@@ -76,7 +75,7 @@ impl ClientTask {
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            // Some of what it does ends at any await.
+            // Some steps get a short timeout, which cancels them at an arbitrary await point.
             let time_limit =
                 if self.random.random_ratio(1, 6) { self.random_duration(1..400) } else { Duration::from_secs(60) };
             let ended = tokio::select! {
@@ -111,8 +110,8 @@ impl ClientTask {
         }
     }
 
-    /// A request with an id, for one or two of the locks that all compete for: of the first half, as a request of which
-    /// nobody knows what became explains every refusal after it.
+    /// Returns a request with an id for one or two of the contended locks. Only the first half of the locks is used,
+    /// because a request with an unknown outcome can explain every later denial of its locks.
     fn random_request(&mut self) -> v1::AcquireRequest {
         let names = self.options.locks.div_ceil(2);
         let first = self.random.random_range(0..names);
@@ -131,8 +130,8 @@ impl ClientTask {
         }
     }
 
-    /// Says no more than it has to: no id, no attempt, sometimes no ttl and not even who it is. Other locks, as nobody
-    /// knows what became of such a request, and its lease may last for the rest of the run.
+    /// Acquires with a minimal request: no id, no attempt, and sometimes no TTL or owner. It uses separate locks,
+    /// because the outcome of such a request cannot be traced and its lease may last for the rest of the run.
     async fn acquire_with_defaults(&mut self) {
         let plain = self.random.random_range(0..3);
         let request = v1::AcquireRequest {
@@ -166,12 +165,12 @@ impl ClientTask {
         self.client.call(node, operation).await
     }
 
-    /// Sends an acquire, mostly again before it is answered, and takes the first grant that it hears of.
+    /// Sends an acquire, usually resends it before the response arrives, and returns the first grant received.
     async fn acquire(&mut self, mut request: v1::AcquireRequest) -> Option<HeldGrants> {
         self.acquire_count += 1;
         let (first_sent_at, mut other_sends, mut in_flight, mut granted) =
             (Arc::<OnceLock<Moment>>::default(), Vec::new(), 0, None);
-        // Without an id each send would be another request.
+        // Without an id, each send would be a separate request.
         let sends = if request.request_id.is_some() { self.random.random_range(1..=3) } else { 1 };
         let nodes = self.client.connections.node_count();
         let mut node = self.random.random_range(0..nodes);
@@ -182,8 +181,8 @@ impl ClientTask {
                 if granted.is_some() || in_flight == 0 {
                     break;
                 }
-                // The next attempt, as the .proto has it; or the very same bytes, from somebody who does not know what
-                // they are.
+                // Either increment the attempt as the .proto file specifies, or resend identical bytes like a proxy
+                // that does not parse them.
                 if self.random.random_ratio(2, 3) || !self.options.sends_duplicates {
                     request.attempt = request.attempt.max(1) + 1;
                 }
@@ -225,7 +224,8 @@ impl ClientTask {
         }
     }
 
-    /// The first grant of the last acquire that is heard of in this time. None also once all of its sends are over.
+    /// Waits up to `time_limit` for the first grant of the current acquire. Returns `None` on timeout or once all of
+    /// its sends have finished.
     async fn wait_for_grant(&mut self, in_flight: &mut usize, time_limit: Duration) -> Option<v1::Granted> {
         let (acquire, sends) = (self.acquire_count, &mut self.sends);
         let first_grant = async {
@@ -244,7 +244,7 @@ impl ClientTask {
         timeout(time_limit, first_grant).await.ok().flatten()
     }
 
-    /// It got nothing: it says so, hangs up, or just goes on.
+    /// Abandons an acquire that was not granted: cancels it explicitly, aborts its sends, or leaves them running.
     async fn abandon_acquire(&mut self, request: &v1::AcquireRequest, sends: Vec<AbortHandle>) {
         match self.random.random_range(0..3) {
             0 if request.request_id.is_some() => {
@@ -256,7 +256,8 @@ impl ClientTask {
         }
     }
 
-    /// Counts on the lock for a while, renews it or not, and drops the other sends at once, after a renewal, or never.
+    /// Holds the locks for a while and sometimes renews them. The other sends are aborted immediately, after a renewal,
+    /// or never.
     async fn hold(&mut self, mut held: HeldGrants) {
         let dropped = self.random.random_range(0..5);
         if dropped < 3 {

@@ -11,7 +11,7 @@ use crate::http::v1::body;
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{parse_end_hold_request, parse_hold_request};
 
-/// A message is closed once it reaches this size, so its last response may exceed it.
+/// No further responses are added to a message once it reaches this size. Its last response may take it over the limit.
 const MESSAGE_TARGET_BYTES: usize = 256 * 1024;
 
 /// One element of a client's message.

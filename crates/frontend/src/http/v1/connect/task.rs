@@ -175,7 +175,7 @@ impl WebSocketTask {
         self.commands.len() + self.running.len() - self.long_polls < self.calls.options().stream_operations_max
     }
 
-    /// Queues the requests of a message. An error ends the connection, as in [`Self::run`].
+    /// Queues the requests of a message. An error ends the connection, and contains the close frame to send, if any.
     fn handle_message(&mut self, message: Result<Message, Error>) -> Result<(), Option<CloseFrame>> {
         let data = match message {
             Ok(message @ (Message::Text(_) | Message::Binary(_))) => message.into_data(),
