@@ -1,5 +1,5 @@
-/* Notes whether this process was started to ignore SIGPIPE, as systemd does with services. The runtime of Rust ignores
- * it in any case, before `main`, and a command under a lock should be started as this process was. */
+/* Records whether this process started with SIGPIPE ignored, as systemd services do. The Rust runtime always ignores
+ * SIGPIPE before `main`, but a command that runs under a lock should inherit the original disposition. */
 
 #include <signal.h>
 #include <stdlib.h>
