@@ -9,7 +9,7 @@ import (
 
 // Sentinel errors for use with errors.Is. Some have a corresponding error type that provides details through errors.As.
 var (
-	// ErrHeld means that the lock has another holder. See [HeldError].
+	// ErrHeld means that the lock is unavailable, usually because it has another holder. See [HeldError].
 	ErrHeld = errors.New("the lock is held")
 	// ErrLost means that the lock is no longer held and may have a new holder. See [LostError].
 	ErrLost = errors.New("the lock was lost")
@@ -27,8 +27,8 @@ var (
 type HeldError struct {
 	// Name is the name of the unavailable lock.
 	Name string
-	// Holders lists the current holders. It may be empty if [MaxWait] elapsed, during a [LockDelay], or if the lock is about to be
-	// granted to the first waiter.
+	// Holders lists the current holders. It is empty if [MaxWait] elapsed, and may be empty during a [LockDelay] or if the lock is
+	// about to be granted to the first waiter.
 	Holders []Holder
 	// Waiters is the length of the queue or, if [MaxWait] elapsed, the number of waiters ahead of this request.
 	Waiters int

@@ -29,7 +29,7 @@ func (n *fakeNode) closeSockets() {
 	}
 }
 
-// serveWebSocket handles an upgrade and serves the connection. Each call is passed to serve as a GET request.
+// serveWebSocket handles an upgrade and serves the connection. Each call is passed to the serve method as a GET request.
 func (n *fakeNode) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	c := n.cluster
 	c.mu.Lock()

@@ -104,7 +104,7 @@ func (r *frameReader) readHeader() (flags byte, length uint64, err error) {
 func encodeFrame(buffer []byte, opcode byte, random io.Reader) []byte {
 	payload, mask := buffer[frameHeaderMax:], buffer[frameHeaderMax-4:frameHeaderMax]
 	if _, err := io.ReadFull(random, mask); err != nil {
-		panic(err) // the same source has already supplied the hold's ID
+		panic(err) // not expected to fail: the same source has already supplied the hold's ID
 	}
 	var frame []byte
 	switch length := len(payload); {

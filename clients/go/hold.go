@@ -453,7 +453,7 @@ func (h *hold) describeFailure() string {
 	return h.node(failure.node).url.String() + ": " + failure.message
 }
 
-// node maps a state machine's node number to the transport's node.
+// node maps a node index of the state machine to the transport's node.
 func (h *hold) node(number int) *node {
 	nodes := h.client.transport.nodes
 	return nodes[(h.firstNode+number)%len(nodes)]

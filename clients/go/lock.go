@@ -223,7 +223,7 @@ func outerLock(ctx context.Context) *Lock {
 }
 
 // checkReentrance returns a DeadlockError if ctx belongs to a lock that conflicts with the request. Such a wait could never succeed,
-// because releasing that lock would cancel it.
+// because releasing that lock would cancel ctx, and with it the wait.
 func checkReentrance(ctx context.Context, client *Locks, spec *acquireSpec) error {
 	for lock := outerLock(ctx); lock != nil; lock = lock.outer {
 		if lock.hold.client != client || lock.Err() != nil {

@@ -186,7 +186,7 @@ func (t *transport) route(c *call) *socket {
 
 // reroute routes a call again after it failed to reach a node.
 func (t *transport) reroute(c *call) {
-	if c.wait > 0 { // no long poll yet: the new address may be unresponsive, or limit long polls
+	if c.wait > 0 { // do not reroute a long poll: the new address may be unresponsive, or subject to the long-poll limit
 		c.address, c.socket, c.abort = nil, nil, nil
 		failAll([]*call{c}, errInterrupted)
 	} else if s := t.route(c); s != nil {

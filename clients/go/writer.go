@@ -15,8 +15,9 @@ const directWriteBytesMax = 4 << 10
 // writer is the sending half of a socket. A goroutine that sends one request at a time writes directly, which saves a goroutine switch
 // per request.
 //
-// Otherwise the writer goroutine batches all queued calls into one message. The calls then share a log entry, which costs the cluster far
-// more than a request does. Goroutines just woken by a response are likely to send again, so the writer lets them run first.
+// Otherwise the writer goroutine batches all queued calls into one message. The calls then share one log entry, which matters because an
+// entry costs the cluster far more than a request. Goroutines just woken by a response are likely to send again, so the writer lets them
+// run first.
 type writer struct {
 	hasWork     *sync.Cond
 	queue       []*call

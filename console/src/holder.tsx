@@ -9,7 +9,7 @@ const JITTER_MS = 500;
 
 interface ObservedLease {
   end: number;
-  /** The time and TTL of the last renewal. Undefined if none has been observed since the lock was opened. */
+  /** The time and TTL of the last renewal. Undefined if none has been observed since the detail panel was opened. */
   renewed?: { at: number; ttl: number };
 }
 

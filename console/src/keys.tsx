@@ -19,10 +19,10 @@ const SHORTCUTS = [
   ["?", "Show this help"],
 ];
 
-/** Returns the row of the open lock. */
+/** Returns the row of the lock shown in the detail panel. */
 const openRow = () => document.querySelector<HTMLElement>('tr[aria-current="true"] [data-row]');
 
-/** Moves the focus `by` rows, starting from the focused row or else from the open lock. */
+/** Moves the focus `by` rows, starting from the focused row or else from `openRow`. */
 function moveFocus(by: number): void {
   const rows = [...document.querySelectorAll<HTMLElement>("[data-row]")];
   const focused = rows.indexOf(document.activeElement as HTMLElement);

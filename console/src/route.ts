@@ -6,7 +6,7 @@ export type View = "waits" | "locks" | "sessions" | "cluster";
 export interface Route {
   view: View;
   namespace: string;
-  /** With `all`, the contended locks of every namespace are listed, and `namespace` applies only to the open lock. */
+  /** With `all`, the contended locks of every namespace are listed, and `namespace` applies only to the detail panel. */
   scope: "" | "all";
   /** The name prefix that filters the list. */
   find: string;

@@ -18,7 +18,7 @@ interface SearchResult {
 
 /**
  * Returns the chain from a lock to its root blocker. Pages are sorted by longest wait, so a recent wait may be on any of them. The
- * remaining pages are therefore scanned periodically while a lock is open.
+ * remaining pages are therefore scanned periodically while the detail panel is open.
  */
 export function useChain(start: LockSnapshot, contended: Poll<Locks>): Chain & { isComplete: boolean | undefined } {
   const namespaces = namespacesOf(route.use());

@@ -28,7 +28,7 @@ class FallbackTest(unittest.TestCase):
             short_polls = sum(self.requests_for(lock)[1]["wait_ms"] == 0 for lock in held)
             for lock in held:
                 lock.release()
-        self.assertGreater(short_polls, 5)  # 15, unless the machine stalls
+        self.assertGreater(short_polls, 5)  # Expect 15, unless the machine stalls.
 
     def test_many_waiters_are_granted_in_order_over_few_connections(self):
         served = []
@@ -47,13 +47,13 @@ class FallbackTest(unittest.TestCase):
         with mock.patch.multiple("leasehold_client._limits", STARTING_FALLBACK_MAX=1, LONG_POLLS_MAX=4):
             asyncio.run(run_waiters())
         self.assertEqual(served, list(range(80)))
-        self.assertLess(len(self.node.server.connections), 40)  # about 10
+        self.assertLess(len(self.node.server.connections), 40)  # Typically about 10.
 
     def test_clients_with_the_same_settings_share_connections(self):
         for _ in range(20):
             with Locks(self.node.address).lock("orders"):
                 pass
-        self.assertLess(len(self.node.server.connections), 10)  # 2 or 3
+        self.assertLess(len(self.node.server.connections), 10)  # Typically 2 or 3.
 
 
 class FakeWaiter:

@@ -44,7 +44,7 @@ const [TIMEOUT_TTL_FRACTION, TIMEOUT_MAX_MS] = [1 / 12, 2_500];
 const RENEWAL_DELAY_MAX_MS = 1_000;
 /** Minimum interval between long polls, in case a node responds early. */
 const POLL_DELAY_MS = 50;
-/** How long an acquire retries before it fails as unreachable. A try-lock retries for only one maximum response timeout. */
+/** How long an acquire retries before it fails as unreachable. A try-lock gives up sooner, after `TIMEOUT_MAX_MS`. */
 export const [UNREACHABLE_MS, TRY_LOCK_UNREACHABLE_MS] = [10_000, TIMEOUT_MAX_MS];
 /** Failure priorities, from least to most informative. */
 const [CONNECTION_ERROR, NO_RESPONSE, ERROR_RESPONSE] = [0, 1, 2];

@@ -99,7 +99,7 @@ export class Host implements AddressListener {
     const before = this.addresses;
     const kept = before.filter(({ target }) => ips.some((ip) => ip === target.ip));
     const added = [...new Set(ips)].filter((ip) => !before.some(({ target }) => ip === target.ip)).map((ip) => this.#newAddress(ip));
-    // Insert new addresses after the active one and before those that have failed.
+    // Insert new addresses before the first one that has failed and is not the leader's.
     const firstFailed = kept.findIndex((address) => address.failedAt >= 0 && !address.isLeader);
     kept.splice(firstFailed < 0 ? kept.length : firstFailed, 0, ...added);
     this.addresses = kept;

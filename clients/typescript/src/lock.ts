@@ -48,7 +48,7 @@ export class Lock implements AsyncDisposable {
     if (renewer.state.kind === "lost") renewer.onLoss();
   }
 
-  /** @internal The index of the node that responded last. */
+  /** @internal The index of the node for the next request, which is normally the one that responded last. */
   get node(): number {
     return this.#renewer.node;
   }

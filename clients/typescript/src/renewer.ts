@@ -105,7 +105,7 @@ export class Renewer implements Sender, SlotUser {
     return state.kind === "held" ? state.deadline - this.#context.clock.now() : 0;
   }
 
-  /** The index of the node that responded last. */
+  /** The index of the node for the next request, which is normally the one that responded last. */
   get node(): number {
     return this.#hold.node;
   }

@@ -5,7 +5,7 @@ import { IS_NODE, IS_PAGE } from "./runtime.js";
 /** The likely cause of an expiry when no request has failed. */
 const PAUSE_HINT = "this process may have been paused, its event loop blocked, or its machine suspended";
 
-/** Returns the error for a hold whose locks were not acquired or are no longer held. `failure` describes the last node failure, if any. */
+/** Returns the error for a hold whose locks were not acquired or are no longer held. `failure` describes a node failure, if any. */
 export function errorForState(state: State, names: readonly string[], failure: string): Error {
   const locks = names.join(", ");
   switch (state.kind) {

@@ -9,7 +9,7 @@ import type { Settings } from "./settings.js";
 import { createReader } from "./sources.js";
 import { createWebNetwork } from "./web-network.js";
 
-/** Host names are resolved ahead of need, and refreshed at this interval. */
+/** Host names are resolved in advance, and refreshed at this interval. */
 const LOOKUP_AGE_MAX_MS = 60_000;
 /** Bounds of the exponential backoff between searches for the leader. */
 const [SEARCH_BACKOFF_MIN_MS, SEARCH_BACKOFF_MAX_MS] = [1_000, 30_000];

@@ -82,7 +82,7 @@ class AsyncLock(BaseLock):
         return self._lost
 
     async def acquire(self) -> bool:
-        """Acquires the lock. Returns False if another client still holds it when `timeout` ends."""
+        """Acquires the lock. Returns False if another client still holds it when `timeout` expires."""
         _check_loop()
         error = await self._acquire(None)
         if error and not is_busy(error):

@@ -62,7 +62,7 @@ class Loss(threading.Event):
 
 
 class Lock(BaseLock):
-    """A lock that is renewed in the background until it is released, from any thread."""
+    """A lock that is renewed in the background until it is released. Any thread may release it."""
 
     _lost = Loss(Latch())  # A placeholder until the first acquire.
 
@@ -77,7 +77,7 @@ class Lock(BaseLock):
         return self._lost
 
     def acquire(self) -> bool:
-        """Acquires the lock. Returns False if another client still holds it when `timeout` ends."""
+        """Acquires the lock. Returns False if another client still holds it when `timeout` expires."""
         error = self._acquire(None)
         if error and not is_busy(error):
             raise error

@@ -1,6 +1,6 @@
 """Native threads, even in programs that use gevent.
 
-gevent replaces threads with cooperative greenlets, so a CPU-bound greenlet blocks all others. It must not block renewals.
+gevent replaces threads with cooperative greenlets, so a CPU-bound greenlet blocks all others. A native thread keeps renewals running.
 """
 
 from __future__ import annotations

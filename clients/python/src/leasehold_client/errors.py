@@ -21,7 +21,7 @@ class NotAcquired(LeaseholdError):
     def __init__(self, message: str, reason: str, answer: Optional[Mapping[str, object]] = None) -> None:
         super().__init__(message, reason)
         self.reason = reason
-        """`held`, `timeout` or `deadlock`."""
+        """`held`, `timeout`, `deadlock`, or `released` if a release cancelled the wait."""
         self.answer = answer or {}
         """The node's response. It has `holders` if the reason is `held`, and `cycle` if it is `deadlock`."""
 

@@ -54,8 +54,8 @@ final class Hold {
 
     static final String UNEXPECTED_RESPONSE = "unexpected response: is this a Leasehold node?";
     /**
-     * The time allowed for the first attempt, even if the wait timeout is shorter. One unresponsive node can use up 2.5
-     * s of it.
+     * The time allowed for the first attempt, even if the wait timeout is shorter. Failing over from one unresponsive
+     * node can take 2.5 s of it.
      */
     static final long FIRST_ATTEMPT_TIMEOUT = SECONDS.toNanos(3);
 

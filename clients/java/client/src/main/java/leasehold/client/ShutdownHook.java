@@ -1,6 +1,9 @@
 package leasehold.client;
 
-/** A shutdown hook that is registered only while it is needed, so that an unused client can be unloaded. Confined to the event loop. */
+/**
+ * A shutdown hook that is registered only while it is needed, so that an unused client can be unloaded. Confined to the
+ * event loop.
+ */
 final class ShutdownHook {
     private final Thread thread;
     private boolean isRegistered;

@@ -14,7 +14,7 @@ import java.util.concurrent.TimeUnit;
  * connecting.
  */
 final class TcpConnection {
-    /** Firewalls silently drop idle connections, but not within this time. */
+    /** Idle connections are closed after this time, before a firewall would silently drop them. */
     static final long IDLE_TIMEOUT = TimeUnit.SECONDS.toNanos(15);
 
     private static final int CONNECT_TIMEOUT_MS = 2_500;

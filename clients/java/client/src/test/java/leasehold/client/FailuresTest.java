@@ -35,7 +35,7 @@ class FailuresTest {
     }
 
     @AfterEach
-    void tearDown() { // Closing the client would block on releases to stopped nodes.
+    void tearDown() { // Leaves the client open, because closing it would block on releases to stopped nodes.
         cluster.close();
     }
 

@@ -77,7 +77,7 @@ class TransportTest {
         cluster.waitUntil("the WebSocket is closed", node.port.webSockets::isEmpty);
     }
 
-    /** After the scheduler thread, the DNS lookup, the reader, the writer and the callback each need a thread. */
+    /** The scheduler starts first. The DNS lookup, the reader, the writer and the callback then each need a thread. */
     @ParameterizedTest
     @ValueSource(ints = {1, 2, 3})
     void acquireRecoversFromThreadExhaustion(int available) throws Exception {

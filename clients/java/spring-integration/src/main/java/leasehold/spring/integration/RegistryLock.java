@@ -117,7 +117,8 @@ final class RegistryLock implements Lock {
         if (held.isHeld()) {
             return true;
         }
-        // Leader election relocks repeatedly to check that it still leads. Reset, so that the next call acquires again.
+        // The lock was lost. Reset the local state, so that the next call acquires it again: leader election relocks
+        // repeatedly to check that it is still the leader.
         lost = new LostLock(held, Thread.currentThread());
         held = null;
         registry.setLocked(this, false);
