@@ -140,7 +140,7 @@ impl TestRun {
         let counts = history.counts_by_kind();
         eprintln!("{}: {} records: {counts:?}", self.name, history.records.len());
         self.cluster.wait_until_all_applied().await?;
-        let ending = self.cluster.wait_for_final_state(healed_at, 2 * CLUSTER_TIMEOUT, new_grants).await;
+        let recovery = self.cluster.wait_for_final_state(healed_at, 2 * CLUSTER_TIMEOUT, new_grants).await;
         let mut node_logs = self.cluster.stop_and_dump(lost_node)?;
         // All nodes take a snapshot at the same entry. If that was the last entry, no log has anything to replay.
         // Restart the nodes in that case, because each election appends an entry.
@@ -153,20 +153,20 @@ impl TestRun {
             self.cluster.wait_until_all_applied().await?;
             node_logs = self.cluster.stop_and_dump(lost_node)?;
         }
-        Ok((CheckerInput { history, node_logs, ..CheckerInput::default() }, ending))
+        Ok((CheckerInput { history, node_logs, ..CheckerInput::default() }, recovery))
     }
 
     #[expect(clippy::print_stderr, reason = "what a run did belongs to its output")]
     async fn check_invariants(mut self, lost_node: Option<u64>, required_invariants: &[Invariant]) -> Result<()> {
-        let (evidence, ending) = self.collect_checker_input(lost_node).await?;
-        let mut report = check(&evidence);
-        check_progress(&ending, &mut report);
+        let (checker_input, recovery) = self.collect_checker_input(lost_node).await?;
+        let mut report = check(&checker_input);
+        check_progress(&recovery, &mut report);
         eprintln!("{report}");
         let are_covered = required_invariants.iter().all(|invariant| report.checked(*invariant) > 0);
         if report.is_clean() && are_covered {
             return Ok(());
         }
-        let artifacts_dir = save_artifacts(&self.name, self.seed, &evidence, &self.cluster, &report)?;
+        let artifacts_dir = save_artifacts(&self.name, self.seed, &checker_input, &self.cluster, &report)?;
         ensure!(report.is_clean(), "the evidence is kept in {}:\n{report}", artifacts_dir.display());
         ensure!(are_covered, "some of {required_invariants:?} had nothing to show:\n{report}");
         Ok(())
@@ -177,13 +177,13 @@ impl TestRun {
 fn save_artifacts(
     name: &str,
     seed: u64,
-    evidence: &CheckerInput,
+    checker_input: &CheckerInput,
     cluster: &Cluster,
     report: &Report,
 ) -> Result<PathBuf> {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/evidence").join(format!("{name}-{seed}"));
     fs::create_dir_all(&dir)?;
-    evidence.history.write(BufWriter::new(File::create(dir.join("history.jsonl"))?))?;
+    checker_input.history.write(BufWriter::new(File::create(dir.join("history.jsonl"))?))?;
     fs::write(dir.join("report.txt"), report.to_string())?;
     for file in fs::read_dir(cluster.dir())? {
         let file = file?;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use leasehold_testkit::dump;
 
 #[path = "../fuzz/src/choices.rs"]
-mod draw;
+mod choices;
 #[path = "../fuzz/src/dumps.rs"]
 mod dumps;
 #[path = "../fuzz/src/redis/mod.rs"]

@@ -53,13 +53,13 @@ fn answers(data: &[u8]) -> bool {
             Endpoints::from_stream(stream.clone())
         })));
         let responding = deliver_responses(&stream, sent, message.answers);
-        let called = async {
+        let call_succeeded = async {
             tokio::select! {
                 result = run_call(&client, *kind) => result.is_ok(),
                 () = responding => false,
             }
         };
-        with_timeout(CALL_TIMEOUT, called).await.unwrap_or(false)
+        with_timeout(CALL_TIMEOUT, call_succeeded).await.unwrap_or(false)
     })
 }
 

@@ -70,11 +70,11 @@ enum HitOutcome {
 
 impl FailpointState {
     const fn new() -> Self {
-        let armed = PlanState { plan: None, hits_since_set: 0, fired: 0, paused: 0, version: 0 };
+        let plan_state = PlanState { plan: None, hits_since_set: 0, fired: 0, paused: 0, version: 0 };
         Self {
             hits: AtomicU64::new(0),
             is_armed: AtomicBool::new(false),
-            plan_state: Mutex::new(armed),
+            plan_state: Mutex::new(plan_state),
             plan_changed: Condvar::new(),
         }
     }
@@ -84,27 +84,28 @@ impl FailpointState {
     }
 
     fn set(&self, plan: Option<Plan>) {
-        let mut armed = self.lock();
-        *armed = PlanState { plan, hits_since_set: 0, fired: 0, paused: armed.paused, version: armed.version + 1 };
+        let mut plan_state = self.lock();
+        *plan_state =
+            PlanState { plan, hits_since_set: 0, fired: 0, paused: plan_state.paused, version: plan_state.version + 1 };
         self.is_armed.store(plan.is_some(), Ordering::Release);
         self.plan_changed.notify_all();
     }
 
     /// Blocks until a new plan is set or `time` elapses.
     fn wait_for_plan_change(&self, version: u64, time: Option<Duration>) {
-        let is_unchanged = |armed: &mut PlanState| armed.version == version;
-        let mut armed = self.lock();
-        armed.paused += 1;
-        let mut armed = match time {
+        let is_unchanged = |plan_state: &mut PlanState| plan_state.version == version;
+        let mut plan_state = self.lock();
+        plan_state.paused += 1;
+        let mut plan_state = match time {
             Some(time) => {
                 self.plan_changed
-                    .wait_timeout_while(armed, time, is_unchanged)
+                    .wait_timeout_while(plan_state, time, is_unchanged)
                     .unwrap_or_else(PoisonError::into_inner)
                     .0
             }
-            None => self.plan_changed.wait_while(armed, is_unchanged).unwrap_or_else(PoisonError::into_inner),
+            None => self.plan_changed.wait_while(plan_state, is_unchanged).unwrap_or_else(PoisonError::into_inner),
         };
-        armed.paused -= 1;
+        plan_state.paused -= 1;
     }
 }
 
@@ -115,14 +116,14 @@ fn hit(index: usize) -> HitOutcome {
         return HitOutcome::Continue;
     }
     let (plan, version) = {
-        let mut armed = state.lock();
-        let Some(plan) = armed.plan else { return HitOutcome::Continue };
-        armed.hits_since_set += 1;
-        if armed.hits_since_set <= plan.after || plan.times.is_some_and(|times| armed.fired >= times) {
+        let mut plan_state = state.lock();
+        let Some(plan) = plan_state.plan else { return HitOutcome::Continue };
+        plan_state.hits_since_set += 1;
+        if plan_state.hits_since_set <= plan.after || plan.times.is_some_and(|times| plan_state.fired >= times) {
             return HitOutcome::Continue;
         }
-        armed.fired += 1;
-        (plan, armed.version)
+        plan_state.fired += 1;
+        (plan, plan_state.version)
     };
     // Skips and delays are frequent and harmless, so logging them would only add noise.
     if !matches!(plan.action, Action::Skip | Action::Delay(_)) {
@@ -200,13 +201,13 @@ pub fn clear() {
 #[must_use]
 pub fn list() -> Vec<Status> {
     let status = |(state, name): (&FailpointState, &'static str)| {
-        let armed = state.lock();
+        let plan_state = state.lock();
         Status {
             name,
-            action: armed.plan.map_or_else(|| "off".to_owned(), |plan| plan.to_string()),
+            action: plan_state.plan.map_or_else(|| "off".to_owned(), |plan| plan.to_string()),
             hits: state.hits.load(Ordering::Relaxed),
-            fired: armed.fired,
-            paused: armed.paused,
+            fired: plan_state.fired,
+            paused: plan_state.paused,
         }
     };
     STATES.iter().zip(POINTS.iter().map(|point| point.name)).map(status).collect()

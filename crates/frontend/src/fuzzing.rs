@@ -45,10 +45,10 @@ fn requests(data: &[u8]) -> bool {
         match validate_request(&machine, request) {
             Ok(Some(operation)) => {
                 let text = format!("{operation:?}");
-                let known_by_tables = state_dependent_fields(&operation);
+                let exempt_fields = state_dependent_fields(&operation);
                 let outcome = apply(&mut machine, operation);
                 let malformed = match &outcome {
-                    Outcome::Refused(Rejection::Invalid { field, .. }) => !known_by_tables.contains(&field.as_str()),
+                    Outcome::Refused(Rejection::Invalid { field, .. }) => !exempt_fields.contains(&field.as_str()),
                     _ => false,
                 };
                 assert!(!malformed, "{text} passed the checks, but comes to {outcome:?}");

@@ -27,7 +27,7 @@ use leasehold_platform::net::Dialer;
 use leasehold_platform::settings::{self, Secret, display_path};
 
 pub(crate) use self::addresses::client_address;
-use self::addresses::{ListenAddresses, check_address, parse_origins, unreachable_peer_warning};
+use self::addresses::{ListenAddresses, parse_address, parse_origins, unreachable_peer_warning};
 pub(crate) use self::console::PASSWORD_FLAG_WARNING;
 pub(crate) use self::dapr::DEMO_STORE_NAME;
 use self::encryption::is_exposed_in_plaintext;
@@ -159,9 +159,9 @@ impl Settings {
         warnings.extend(peers.iter().filter_map(|(id, address)| unreachable_peer_warning(*id, address, peers.len())));
         let file_encryption = file.take_encryption_args();
         let advertise = args.advertise.or(file.advertise);
-        let advertise = advertise.map(|address| check_address("advertise", &address)).transpose()?;
+        let advertise = advertise.map(|address| parse_address("advertise", &address)).transpose()?;
         let redis_advertise = args.redis_advertise.take().or(file.redis.advertise.take());
-        file.redis.advertise = redis_advertise.map(|address| check_address("redis-advertise", &address)).transpose()?;
+        file.redis.advertise = redis_advertise.map(|address| parse_address("redis-advertise", &address)).transpose()?;
         let memory_max = file.tuning.memory_max()?;
         let dapr = file.dapr.resolve(args.dapr_store.or(file.dapr_store), &mut warnings)?;
         let dapr_addresses = dapr.listeners.iter().flat_map(|listener| listener.grpc.iter().chain(&listener.http));

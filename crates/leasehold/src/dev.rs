@@ -125,7 +125,10 @@ async fn bind_with_fallback(
 fn banner(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], password: &str) -> String {
     let [client, http, redis] = addresses;
     let defaults = [LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT, REDIS_LISTEN_DEV_DEFAULT].into_iter().zip(addresses);
-    let moved: Vec<_> = defaults.filter(|(default, actual)| actual.to_string() != *default).map(|(it, _)| it).collect();
+    let moved: Vec<_> = defaults
+        .filter(|(default, actual)| actual.to_string() != *default)
+        .map(|(default_address, _)| default_address)
+        .collect();
     let (mut warning, mut export) = (String::new(), String::new());
     if !moved.is_empty() {
         export = format!("  export LEASEHOLD_ENDPOINTS={client} LEASEHOLD_HTTP={http}\n");

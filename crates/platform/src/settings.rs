@@ -130,7 +130,7 @@ pub fn clean(text: &str) -> Result<CleanedText, InvalidText> {
     let invalid = |kind| InvalidText { text: bare.into(), kind };
     let removed = match trim_whitespace(text) {
         _ if bare == text => None,
-        blanks if blanks == bare => Some(RemovedChars::Whitespace),
+        trimmed if trimmed == bare => Some(RemovedChars::Whitespace),
         _ => Some(RemovedChars::Quotes),
     };
     if removed != Some(RemovedChars::Quotes) && text_before_comment(bare).is_some() {

@@ -1,4 +1,4 @@
-"""What the contend.py programs share: their workers, and the output that tests/tests/clients/judge reads."""
+"""What the contend.py programs share: their workers, and the output that tests/tests/clients/checker reads."""
 
 from __future__ import annotations
 

@@ -47,10 +47,10 @@ pub fn targets() -> Vec<Target> {
 ///
 /// Panics if there is no such target.
 #[must_use]
-pub const fn run_of(targets: &[Target], name: &str) -> fn(&[u8]) -> bool {
+pub const fn entry_point(targets: &[Target], name: &str) -> fn(&[u8]) -> bool {
     let mut index = 0;
     while index < targets.len() {
-        if same(targets[index].0.as_bytes(), name.as_bytes()) {
+        if bytes_eq(targets[index].0.as_bytes(), name.as_bytes()) {
             return targets[index].1;
         }
         index += 1;
@@ -70,7 +70,7 @@ const fn bytes_eq(one: &[u8], other: &[u8]) -> bool {
 #[macro_export]
 macro_rules! program {
     ($targets:path, $name:literal) => {
-        const RUN: fn(&[u8]) -> bool = $crate::run_of($targets, $name);
+        const RUN: fn(&[u8]) -> bool = $crate::entry_point($targets, $name);
         libfuzzer_sys::fuzz_target!(|data: &[u8]| {
             RUN(data);
         });

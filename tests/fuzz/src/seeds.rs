@@ -21,7 +21,7 @@ fn write_seeds() -> io::Result<()> {
 libfuzzer_sys::fuzz_target!(
     init: {
         #[allow(unreachable_code)]
-        match write() {
+        match write_seeds() {
             Ok(()) => process::exit(0),
             Err(error) => panic!("no seeds: {error}"),
         }

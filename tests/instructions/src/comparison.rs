@@ -1,6 +1,6 @@
 //! Compares instruction counts with their baselines.
 
-use crate::RENEW_COMMAND;
+use crate::UPDATE_COMMAND;
 
 /// The result of comparing one benchmark with its baseline.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -37,14 +37,14 @@ impl Verdict {
             Self::WithinTolerance => None,
             Self::Slower { by_percent } => Some(format!(
                 "FAILED {name}: {measured:.1} instructions per operation were counted, the baseline is {baseline:.1}: {by_percent:.1} % more, \
-                 and the tolerance is {tolerance_percent} %.\n    If that is the price of something, say so in the commit, and renew: {RENEW_COMMAND} {name}"
+                 and the tolerance is {tolerance_percent} %.\n    If that is the price of something, say so in the commit, and renew: {UPDATE_COMMAND} {name}"
             )),
             Self::Faster { by_percent } => Some(format!(
                 "LOWER THE BASELINE of {name}: {measured:.1} instructions per operation were counted, the baseline is {baseline:.1}: \
-                 {by_percent:.1} % less, and the tolerance is {tolerance_percent} %.\n    Keep what was won: {RENEW_COMMAND} {name}"
+                 {by_percent:.1} % less, and the tolerance is {tolerance_percent} %.\n    Keep what was won: {UPDATE_COMMAND} {name}"
             )),
             Self::NoBaseline => Some(format!(
-                "FAILED {name}: it has no baseline; {measured:.1} instructions per operation were counted.\n    Give it one: {RENEW_COMMAND} {name}"
+                "FAILED {name}: it has no baseline; {measured:.1} instructions per operation were counted.\n    Give it one: {UPDATE_COMMAND} {name}"
             )),
         }
     }
@@ -90,7 +90,7 @@ mod tests {
         let verdict = compare_to_baseline(Some(100.0), 103.1, 3.0);
         assert!(verdict.is_failure());
         let message = verdict.message("apply/locks", Some(100.0), 103.1, 3.0).unwrap();
-        for part in ["FAILED", "apply/locks", "103.1", "100.0", "3.1 % more", "tolerance is 3 %", RENEW_COMMAND] {
+        for part in ["FAILED", "apply/locks", "103.1", "100.0", "3.1 % more", "tolerance is 3 %", UPDATE_COMMAND] {
             assert!(message.contains(part), "{part} is not in: {message}");
         }
     }
@@ -100,7 +100,7 @@ mod tests {
         let verdict = compare_to_baseline(Some(100.0), 90.0, 3.0);
         assert!(!verdict.is_failure());
         let message = verdict.message("apply/locks", Some(100.0), 90.0, 3.0).unwrap();
-        for part in ["LOWER", "90.0", "100.0", "10.0 % less", RENEW_COMMAND] {
+        for part in ["LOWER", "90.0", "100.0", "10.0 % less", UPDATE_COMMAND] {
             assert!(message.contains(part), "{part} is not in: {message}");
         }
     }

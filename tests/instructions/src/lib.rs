@@ -15,4 +15,4 @@ pub use callgrind::{CountError, InstructionCount, count_instructions, libc_versi
 pub use comparison::{Verdict, compare_to_baseline, spread_percent};
 
 /// The command that updates the baselines.
-pub const RENEW_COMMAND: &str = "cargo instructions --renew";
+pub const UPDATE_COMMAND: &str = "cargo instructions --renew";

@@ -14,7 +14,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use benchmarks::{BENCHMARKS, Benchmark};
 use clap::Parser;
 use leasehold_instructions::{
-    Baselines, RENEW_COMMAND, Toolchain, compare_to_baseline, count_instructions, libc_version, spread_percent,
+    Baselines, Toolchain, UPDATE_COMMAND, compare_to_baseline, count_instructions, libc_version, spread_percent,
     valgrind_version,
 };
 
@@ -131,7 +131,7 @@ fn compare_with_baselines(
     if !baselines.made_with.is_comparable(made_with) {
         println!("\nNOT COMPARED with the baselines, because another compiler made this program:");
         differences.iter().for_each(|difference| println!("    {difference}"));
-        println!("    Baselines for this one: {RENEW_COMMAND}");
+        println!("    Baselines for this one: {UPDATE_COMMAND}");
         return true;
     }
     let tolerance = baselines.tolerance_percent;
@@ -148,7 +148,7 @@ fn compare_with_baselines(
     // A baseline without a benchmark guards nothing, so report it as stale.
     let names = baselines.instructions_per_operation.keys();
     for name in names.filter(|name| BENCHMARKS.iter().all(|benchmark| benchmark.name != **name)) {
-        println!("FAILED {name}: there is a baseline, and no such benchmark. Renew: {RENEW_COMMAND}");
+        println!("FAILED {name}: there is a baseline, and no such benchmark. Renew: {UPDATE_COMMAND}");
         failed += 1;
     }
     if failed > 0 && !differences.is_empty() {

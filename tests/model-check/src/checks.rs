@@ -83,11 +83,11 @@ fn is_actually_held(view: &MachineView, assumed: &AssumedGrant) -> bool {
 }
 
 fn was_force_released(state: &State, assumed: &AssumedGrant) -> bool {
-    let converted = match state.machine_state.view.request_status(assumed.request) {
+    let is_request_force_released = match state.machine_state.view.request_status(assumed.request) {
         Some(RequestStatus::Ended { reason, .. }) => *reason == leasehold_state_machine::LossReason::Forced,
         _ => false,
     };
-    converted || state.ghost.force_released_tokens.contains(&assumed.token)
+    is_request_force_released || state.ghost.force_released_tokens.contains(&assumed.token)
 }
 
 /// Checks a cancel that a node sent on its own. It must not end a grant that a client holds or that an in-flight

@@ -106,7 +106,7 @@ impl MachineState {
     /// Returns the cached result of [`liveness::find_violation`].
     pub(super) fn liveness_violation(&self, scenario: &Scenario) -> Option<&str> {
         let compute = || match catch_unwind(AssertUnwindSafe(|| liveness::find_violation(scenario, self))) {
-            Ok(stuck) => stuck,
+            Ok(violation) => violation,
             Err(panic) => Some(panic_message(panic.as_ref())),
         };
         self.liveness_violation.get_or_init(compute).as_deref()

@@ -21,14 +21,14 @@ pub(super) fn handle_outcome(
     run: &CheckRun,
     state: &mut State,
     before: &MachineState,
-    arrival: Delivery<'_>,
+    delivery: Delivery<'_>,
     outcome: &Outcome,
 ) {
-    let message = arrival.message;
+    let message = delivery.message;
     match (&message.kind, outcome) {
         (_, Outcome::Refused(rejection)) => handle_rejection(run, state, message, rejection),
         (MessageKind::Acquire { client, counter, call, .. }, _) => {
-            handle_acquire_outcome(run, state, before, arrival, (*client, *counter), *call, outcome);
+            handle_acquire_outcome(run, state, before, delivery, (*client, *counter), *call, outcome);
         }
         (MessageKind::OpenSession { client }, Outcome::Opened(opened)) => {
             match state.clients[usize::from(*client)].session {
@@ -174,7 +174,7 @@ fn handle_acquire_outcome(
     run: &CheckRun,
     state: &mut State,
     before: &MachineState,
-    arrival: Delivery<'_>,
+    delivery: Delivery<'_>,
     key: RequestKey,
     call: CallId,
     outcome: &Outcome,
@@ -191,8 +191,8 @@ fn handle_acquire_outcome(
             }
             grant_response(&run.scenario, state, key, granted)
         }
-        Outcome::Held(live_tokens) => {
-            run.coverage.record(if live_tokens.delay_left_ms > 0 {
+        Outcome::Held(held) => {
+            run.coverage.record(if held.delay_left_ms > 0 {
                 CoveragePoint::BlockedByLockDelay
             } else {
                 CoveragePoint::TryLockDenied
@@ -210,7 +210,7 @@ fn handle_acquire_outcome(
         }
         Outcome::Deadlock(deadlock) => {
             if is_new_attempt {
-                deadlocks::check_reported_deadlock(run, state, before, arrival, deadlock);
+                deadlocks::check_reported_deadlock(run, state, before, delivery, deadlock);
             }
             Response::NotGranted { grant_lost: false }
         }

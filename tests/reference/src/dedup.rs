@@ -10,16 +10,16 @@ use crate::{Model, limit_reached};
 
 impl Model {
     pub(crate) fn request_body(&self, acquire: &Acquire) -> RequestBody {
-        let mut asked = Acquire { attempt: 0, lowest_unanswered: 0, wait: Wait::Try, ..acquire.clone() };
-        if let LeaseRequest::Hold { ttl_ms } = &mut asked.lease {
+        let mut normalized = Acquire { attempt: 0, lowest_unanswered: 0, wait: Wait::Try, ..acquire.clone() };
+        if let LeaseRequest::Hold { ttl_ms } = &mut normalized.lease {
             *ttl_ms = 0;
-            asked.owner.clear();
-            asked.metadata.clear();
+            normalized.owner.clear();
+            normalized.metadata.clear();
             if self.level >= LEVEL_HOLD_ORDER {
-                asked.locks.sort();
+                normalized.locks.sort();
             }
         }
-        RequestBody { acquire: asked, principal_id: self.principal_id() }
+        RequestBody { acquire: normalized, principal_id: self.principal_id() }
     }
 
     /// Returns whether the record belongs to a different request. Holds recorded below [`LEVEL_HOLD_ORDER`] have

@@ -39,8 +39,8 @@ impl Model {
     /// Returns whether the release of this lease is still on record. Leases are grouped by number in blocks of 1,024,
     /// and a block is retained until `end_records_max` newer leases have been created.
     pub(crate) fn is_release_retained(&self, id: LeaseId) -> bool {
-        let Ok(waiter_id) = u64::try_from(id.0) else { return false };
-        let group_end = (waiter_id / 1_024 + 1) * 1_024;
+        let Ok(lease_number) = u64::try_from(id.0) else { return false };
+        let group_end = (lease_number / 1_024 + 1) * 1_024;
         self.next_lease < group_end + self.bounds.end_records_max as u64
     }
 

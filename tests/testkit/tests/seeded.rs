@@ -46,12 +46,12 @@ fn cited_rules(text: &str) -> Vec<&str> {
 
 #[test]
 fn every_seeded_bug_cites_an_existing_rule() {
-    let model = std::fs::read_to_string(workspace_root().join("crates/state-machine/RULES.md")).unwrap();
+    let rules_text = std::fs::read_to_string(workspace_root().join("crates/state-machine/RULES.md")).unwrap();
     for patch in load_patches().unwrap() {
         let rules = cited_rules(&patch.rule);
         assert!(!rules.is_empty(), "{}: its head cites no rule of RULES.md", patch.name);
         for rule in rules {
-            assert!(model.contains(&format!("- **{rule}.** ")), "{}: RULES.md has no rule {rule}", patch.name);
+            assert!(rules_text.contains(&format!("- **{rule}.** ")), "{}: RULES.md has no rule {rule}", patch.name);
         }
     }
 }

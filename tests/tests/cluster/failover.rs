@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
 use tokio::task::JoinSet;
@@ -64,7 +64,7 @@ async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, s
         let acquire = v1::AcquireRequest { locks: vec![lock], owner: "holder".into(), ..Default::default() };
         // If an acquire fails, the node ensures that it leaves no grant behind.
         let Ok(acquired) = locks.acquire(acquire).await else { continue };
-        let Some(Acquired::Granted(granted)) = acquired.into_inner().result else { continue };
+        let Some(AcquireResult::Granted(granted)) = acquired.into_inner().result else { continue };
         let token = granted.grants[0].token;
         let release = v1::ReleaseRequest { name: name.clone(), token, ..Default::default() };
         let response =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Wait};
 use leasehold_testkit::checker::Invariant::C10;
-use leasehold_testkit::checker::{Report, Resource, check_guarded};
+use leasehold_testkit::checker::{Report, Resource, check_fencing};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions};
 use leasehold_tests::{acquire_cluster_permit, test_seed};
 
@@ -16,7 +16,7 @@ const ROUNDS: u64 = 3;
 async fn fenced_counter_loses_no_updates() -> Result<()> {
     let counter = race_with_stalled_holder("fenced_counter_loses_no_updates", Resource::fenced()).await?;
     let mut report = Report::default();
-    check_guarded("counter", &counter, &mut report);
+    check_fencing("counter", &counter, &mut report);
     ensure!(report.is_clean() && report.checked(C10) > 0, "{report}");
     Ok(())
 }

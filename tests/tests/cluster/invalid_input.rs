@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_proto::v1::{self, AcquireRequest, LockRequest, ReleaseRequest, RenewLease, RenewRequest};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
@@ -191,7 +191,7 @@ fn acquire_request(name: &str) -> AcquireRequest {
 
 async fn acquire_free_lock(service: &mut LockServiceClient<Channel>, name: &str) -> Result<(u64, String)> {
     match service.acquire(acquire_request(name)).await?.into_inner().result {
-        Some(Acquired::Granted(granted)) => Ok((granted.grants[0].token, granted.lease)),
+        Some(AcquireResult::Granted(granted)) => Ok((granted.grants[0].token, granted.lease)),
         other => anyhow::bail!("{name} is free, but: {other:?}"),
     }
 }

@@ -18,9 +18,9 @@ const AMBIGUOUS_EXTENSIONS: [&str; 5] = ["patch", "proto", "py", "sh", "toml"];
 
 /// Returns the ids of the rules in RULES.md and the invariants in docs/correctness.md.
 fn rule_ids(repository: &Repository) -> BTreeSet<&str> {
-    let model = repository.text("crates/state-machine/RULES.md").lines().filter(|line| line.starts_with("- **M"));
+    let rules = repository.text("crates/state-machine/RULES.md").lines().filter(|line| line.starts_with("- **M"));
     let invariants = repository.text("docs/correctness.md").lines().filter(|line| line.starts_with("| C"));
-    model.chain(invariants).filter_map(|line| identifiers(line).find(|name| is_rule_id(name))).collect()
+    rules.chain(invariants).filter_map(|line| identifiers(line).find(|name| is_rule_id(name))).collect()
 }
 
 /// Returns whether `word` is a rule id such as M12 or C3.

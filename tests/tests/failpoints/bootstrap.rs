@@ -41,7 +41,7 @@ pub(crate) const CASES: &[(&str, u64, u64)] = &[
 
 async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: FailpointEffect) -> Result<String> {
     let mut cluster = Cluster::prepare(&ClusterOptions { failpoints: true, ..ClusterOptions::default() })?;
-    cluster.node_mut(id).arm_at_start(point, &format!("{},after={skipped_hits}", effect.action()));
+    cluster.node_mut(id).add_startup_failpoint(point, &format!("{},after={skipped_hits}", effect.action()));
     for id in cluster.ids() {
         cluster.node_mut(id).start()?;
     }
@@ -118,7 +118,7 @@ const RESTORE_CASES: [(&str, u64); 6] = [
 /// A restore is a single log entry, so it can never be partially applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_crashes_during_restore() -> Result<()> {
-    let _permit = turn().await?;
+    let _permit = acquire_cluster_permit().await?;
     let options = ClusterOptions { nodes: 1, failpoints: true, ..ClusterOptions::default() };
     let mut cluster = Cluster::start(options).await?;
     let client = ClientOptions::new(cluster.endpoints());
@@ -136,10 +136,11 @@ async fn survives_crashes_during_restore() -> Result<()> {
             .node_mut(1)
             .add_startup_failpoint(point, &format!("{},after={skipped_hits}", FailpointEffect::Abort.action()));
         cluster.node_mut(1).start()?;
-        let Ended::Process { status, .. } = cluster.wait_ended(&[1], || async { None::<()> }).await? else {
+        let ExitWaitOutcome::Exited { status, .. } = cluster.wait_for_exit_or(&[1], || async { None::<()> }).await?
+        else {
             unreachable!("nothing else was asked for")
         };
-        cluster.node_mut(1).disarm_at_start();
+        cluster.node_mut(1).clear_startup_failpoints();
         cluster.node_mut(1).start()?;
         let restored = || async {
             let limits = leasehold_client::limits(&client, Some("billing")).await.ok()?.limits;
@@ -147,7 +148,7 @@ async fn survives_crashes_during_restore() -> Result<()> {
         };
         let leases_max = eventually(CLUSTER_TIMEOUT, "the cluster has opened", restored).await.context(point)?;
         ensure!(leases_max == 55, "{point}: leases_max is {leases_max}");
-        tell(point, Effect::Abort, &format!("restoring node ended with {status}"));
+        report_failpoint(point, FailpointEffect::Abort, &format!("restoring node ended with {status}"));
     }
     Ok(())
 }

@@ -31,8 +31,8 @@ async fn corrupt_files_are_rejected_or_repaired() -> Result<()> {
             let address = harness.run.cluster.node(victim).client_address();
             let is_serving = || async { StatusClient::fetch(&address).await.map(drop) };
             let outcome = match harness.run.cluster.wait_for_exit_or(&[victim], is_serving).await? {
-                Ended::ConditionMet(()) => "starts".to_owned(),
-                Ended::Exited { status, .. } => {
+                ExitWaitOutcome::ConditionMet(()) => "starts".to_owned(),
+                ExitWaitOutcome::Exited { status, .. } => {
                     let log_text = harness.run.cluster.node(victim).log_text()[log_offset..].to_owned();
                     let context = format!("{corruption:?} of {} (seed {seed}): {status}:\n{log_text}", file.display());
                     ensure!(status.code() == Some(70), "{context}");

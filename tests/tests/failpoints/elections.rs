@@ -18,9 +18,9 @@ pub(crate) const CASES: [&str; 8] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_during_election() -> Result<()> {
-    let mut harness = Lane::start("survives_faults_during_election", busy(10_000_000)).await?;
+    let mut harness = Harness::start("survives_faults_during_election", frequent_snapshot_options(10_000_000)).await?;
     for point in CASES {
-        for effect in effects(point, &mut harness.rng) {
+        for effect in choose_effects(point, &mut harness.rng) {
             let (leader, followers) = harness.leader_and_followers().await?;
             let fault = harness.run.begin_fault(point, None);
             for id in &followers {
@@ -30,7 +30,7 @@ async fn survives_faults_during_election() -> Result<()> {
             // Wait for whichever follower hits the failpoint first. The other one may hit it too.
             let outcome = harness.wait_for_failpoint_and_heal(&followers, point, effect, &[leader]).await?;
             harness.run.end_fault(fault);
-            tell(point, effect, &format!("candidate or voter {outcome}"));
+            report_failpoint(point, effect, &format!("candidate or voter {outcome}"));
         }
     }
     harness.run.finish(&[C1, C2, C6, C7, C11]).await

@@ -45,7 +45,7 @@ pub(crate) const CASES: &[(&str, DataDirState)] = &[
 pub(crate) const SNAPSHOT_AHEAD_CASES: [&str; 2] = ["recovery::purge::before", "recovery::purge::after"];
 pub(crate) const SHUTDOWN_CASES: [&str; 3] = ["stop::checkpoint::before", "stop::log::before", "stop::log::after"];
 
-impl Lane {
+impl Harness {
     /// Kills a node and leaves its data directory in `state`.
     async fn kill_leaving_state(&mut self, victim: u64, state: DataDirState) -> Result<()> {
         let data = self.run.cluster.node(victim).data_dir().to_owned();
@@ -93,33 +93,33 @@ async fn survives_faults_during_startup_and_shutdown() -> Result<()> {
     let mut harness =
         Harness::start("survives_faults_during_startup_and_shutdown", frequent_snapshot_options(10_000_000)).await?;
     for (point, state) in CASES {
-        for effect in effects(point, &mut harness.rng) {
-            let victim = harness.any_follower().await?;
+        for effect in choose_effects(point, &mut harness.rng) {
+            let victim = harness.random_follower().await?;
             let fault = harness.run.begin_fault(point, Some(victim));
             harness.kill_leaving_state(victim, *state).await?;
             harness.run.cluster.node_mut(victim).add_startup_failpoint(point, effect.action());
             harness.run.cluster.node_mut(victim).start()?;
             let outcome = harness.wait_for_failpoint_and_heal(&[victim], point, effect, &[]).await?;
             harness.run.end_fault(fault);
-            tell(point, effect, &format!("starting, finds {state:?}, {outcome}"));
+            report_failpoint(point, effect, &format!("starting, finds {state:?}, {outcome}"));
         }
     }
     for point in SNAPSHOT_AHEAD_CASES {
-        for effect in effects(point, &mut harness.rng) {
+        for effect in choose_effects(point, &mut harness.rng) {
             let fault = harness.run.begin_fault(point, None);
             let victim = harness.kill_with_snapshot_ahead_of_log().await?;
             harness.run.cluster.node_mut(victim).add_startup_failpoint(point, effect.action());
             harness.run.cluster.node_mut(victim).start()?;
             let outcome = harness.wait_for_failpoint_and_heal(&[victim], point, effect, &[]).await?;
             harness.run.end_fault(fault);
-            tell(point, effect, &format!("starting, a snapshot ahead of the log, {outcome}"));
+            report_failpoint(point, effect, &format!("starting, a snapshot ahead of the log, {outcome}"));
         }
     }
     for point in SHUTDOWN_CASES {
         let (leader, _) = harness.leader_and_followers().await?;
-        for victim in [leader, harness.any_follower().await?] {
+        for victim in [leader, harness.random_follower().await?] {
             let fault = harness.run.begin_fault(point, Some(victim));
-            harness.failpoints(victim).set(point, Effect::Abort.action()).await?;
+            harness.failpoints(victim).set(point, FailpointEffect::Abort.action()).await?;
             let log_offset = harness.run.cluster.node(victim).log_text().len();
             harness.run.cluster.node_mut(victim).terminate()?;
             let log_text = harness.run.cluster.node(victim).log_text()[log_offset..].to_owned();
@@ -127,7 +127,7 @@ async fn survives_faults_during_startup_and_shutdown() -> Result<()> {
             ensure!(killed, "{point} was not hit:\n{log_text}");
             harness.heal(&[victim], &[]).await?;
             harness.run.end_fault(fault);
-            tell(point, Effect::Abort, "killed while it stopped");
+            report_failpoint(point, FailpointEffect::Abort, "killed while it stopped");
         }
     }
     harness.run.finish(&[C1, C2, C6, C7, C11]).await
@@ -138,7 +138,7 @@ async fn survives_faults_during_startup_and_shutdown() -> Result<()> {
 async fn node_with_hung_disk_exits_on_sigterm() -> Result<()> {
     let mut harness =
         Harness::start("node_with_hung_disk_exits_on_sigterm", frequent_snapshot_options(10_000_000)).await?;
-    let victim = harness.any_follower().await?;
+    let victim = harness.random_follower().await?;
     let fault = harness.run.begin_fault("log::sync::before", Some(victim));
     let failpoints = harness.failpoints(victim);
     failpoints.set("log::sync::before", "pause").await?;

@@ -39,13 +39,13 @@ async fn power_cut_on_one_node_loses_no_data() -> Result<()> {
     if skip_without_disks(name)? {
         return Ok(());
     }
-    let mut harness = Lane::start(name, options_with_disks()).await?;
+    let mut harness = Harness::start(name, options_with_disks()).await?;
     for round in 0..ROUNDS {
         let leader = harness.run.cluster.wait_for_leader().await?;
         let victim = if round == 0 { leader } else { harness.rng.random_range(1..=3) };
         let fault = harness.run.begin_fault("power cut of one node", Some(victim));
         cut_power_and_restart(&mut harness, &[victim]).await?;
-        harness.run.progress().await?;
+        harness.run.wait_for_progress().await?;
         harness.run.end_fault(fault);
     }
     harness.run.finish(&[C1, C2, C3, C4, C6, C7, C11]).await
@@ -57,11 +57,11 @@ async fn power_cut_on_all_nodes_loses_no_data() -> Result<()> {
     if skip_without_disks(name)? {
         return Ok(());
     }
-    let mut harness = Lane::start(name, options_with_disks()).await?;
+    let mut harness = Harness::start(name, options_with_disks()).await?;
     for _ in 0..ROUNDS {
         let fault = harness.run.begin_fault("power cut of all nodes", None);
         cut_power_and_restart(&mut harness, &[1, 2, 3]).await?;
-        harness.run.progress().await?;
+        harness.run.wait_for_progress().await?;
         harness.run.end_fault(fault);
     }
     harness.run.finish(&[C1, C2, C3, C4, C6, C7, C11]).await
@@ -74,14 +74,14 @@ async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
     if skip_without_disks(name)? {
         return Ok(());
     }
-    let mut harness = Lane::start(name, options_with_disks()).await?;
+    let mut harness = Harness::start(name, options_with_disks()).await?;
     for id in [1, 2, 3] {
         for point in SYNC_FAILPOINTS {
             harness.failpoints(id).set(point, "skip").await?;
         }
     }
-    harness.run.progress().await?;
-    harness.run.progress().await?;
+    harness.run.wait_for_progress().await?;
+    harness.run.wait_for_progress().await?;
     match cut_all_power_and_check(&mut harness).await {
         Ok(report) => {
             ensure!(!report.is_clean(), "acknowledged grants were never synced, and nobody misses them:\n{report}");
@@ -91,14 +91,14 @@ async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
         Err(error) => {
             let message =
                 harness.run.cluster.ids().into_iter().find_map(|id| fatal_error(harness.run.cluster.node_mut(id)));
-            tell_outcome("fsync does nothing, power cut of all nodes", &message.ok_or(error)?);
+            report_outcome("fsync does nothing, power cut of all nodes", &message.ok_or(error)?);
         }
     }
     Ok(())
 }
 
 async fn cut_all_power_and_check(harness: &mut Harness) -> Result<Report> {
-    cut_and_start(harness, &[1, 2, 3]).await?;
+    cut_power_and_restart(harness, &[1, 2, 3]).await?;
     harness.run.wait_for_progress().await?;
     harness.run.checker_report().await
 }
@@ -120,7 +120,7 @@ async fn full_disk_stops_node_with_error_until_space_is_freed() -> Result<()> {
     if skip_without_disks(name)? {
         return Ok(());
     }
-    let mut harness = Lane::start(name, options_with_disks()).await?;
+    let mut harness = Harness::start(name, options_with_disks()).await?;
     let (leader, _) = harness.leader_and_followers().await?;
     for victim in [leader, harness.random_follower().await?] {
         let fault = harness.run.begin_fault("disk full", Some(victim));
@@ -134,10 +134,10 @@ async fn full_disk_stops_node_with_error_until_space_is_freed() -> Result<()> {
         let log_text = harness.run.cluster.node(victim).log_text()[log_offset..].to_owned();
         ensure!(status.code() == Some(EXIT_INTERNAL), "it ended with {status}:\n{log_text}");
         ensure!(log_text.contains("No space left on device"), "it does not say why it stops:\n{log_text}");
-        harness.run.progress().await?;
+        harness.run.wait_for_progress().await?;
         harness.run.cluster.node_mut(victim).disk_mut().remove_filler()?;
         harness.run.cluster.node_mut(victim).start()?;
-        harness.run.cluster.wait_caught_up().await?;
+        harness.run.cluster.wait_until_caught_up().await?;
         harness.run.end_fault(fault);
     }
     harness.run.finish(&[C1, C2, C6, C7, C11]).await

@@ -51,7 +51,7 @@ impl Harness {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_crashes_during_rejoin() -> Result<()> {
-    let mut harness = Lane::start("survives_crashes_during_rejoin", busy(KEEP_ENTRIES)).await?;
+    let mut harness = Harness::start("survives_crashes_during_rejoin", frequent_snapshot_options(KEEP_ENTRIES)).await?;
     for point in JOINER_CASES {
         harness.wipe_follower_and_rejoin(point, false).await?;
     }

@@ -68,7 +68,7 @@ pub(crate) const CASES: &[(&str, TargetNodes)] = &[
 async fn sweep(test: &str, first: usize) -> Result<()> {
     let mut harness = Harness::start(test, frequent_snapshot_options(10_000_000)).await?;
     for (point, target) in CASES.iter().skip(first).step_by(2) {
-        for effect in choose_effects(point, &mut harness.random) {
+        for effect in choose_effects(point, &mut harness.rng) {
             let (leader, followers) = harness.leader_and_followers().await?;
             let follower = harness.random_follower().await?;
             let node_sets = match target {

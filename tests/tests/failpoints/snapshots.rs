@@ -38,12 +38,12 @@ pub(crate) const SEND_CASES: [&str; 4] = [
 ];
 pub(crate) const PURGE_CASES: [&str; 2] = ["log::purge::before", "log::purge::after"];
 
-impl Lane {
+impl Harness {
     /// Kills a follower and waits until the leader has purged entries that the follower is missing.
     async fn kill_follower_and_wait_for_purge(&mut self) -> Result<u64> {
         let victim = self.random_follower().await?;
         self.run.cluster.node_mut(victim).kill()?;
-        let leader = self.run.cluster.wait_leader().await?;
+        let leader = self.run.cluster.wait_for_leader().await?;
         let applied = || async {
             let status = self.run.cluster.status(leader).await?;
             status.nodes.iter().find(|node| node.id == leader).map(|node| node.applied)
@@ -65,14 +65,14 @@ async fn survives_faults_while_receiving_snapshot() -> Result<()> {
     let mut harness =
         Harness::start("survives_faults_while_receiving_snapshot", frequent_snapshot_options(KEEP_ENTRIES)).await?;
     for point in RECEIVE_CASES.into_iter().chain(["peer_snapshot::answer::before"]) {
-        for effect in effects(point, &mut harness.rng) {
+        for effect in choose_effects(point, &mut harness.rng) {
             let fault = harness.run.begin_fault(point, None);
             let victim = harness.kill_follower_and_wait_for_purge().await?;
             harness.run.cluster.node_mut(victim).add_startup_failpoint(point, effect.action());
             harness.run.cluster.node_mut(victim).start()?;
             let outcome = harness.wait_for_failpoint_and_heal(&[victim], point, effect, &[]).await?;
             harness.run.end_fault(fault);
-            tell(point, effect, &format!("receiver {outcome}"));
+            report_failpoint(point, effect, &format!("receiver {outcome}"));
         }
     }
     harness.run.finish(&[C1, C2, C11]).await
@@ -86,7 +86,7 @@ async fn survives_faults_while_sending_snapshot_or_purging_log() -> Result<()> {
     )
     .await?;
     for point in SEND_CASES.into_iter().filter(|point| *point != "peer_snapshot::answer::before") {
-        for effect in effects(point, &mut harness.rng) {
+        for effect in choose_effects(point, &mut harness.rng) {
             let fault = harness.run.begin_fault(point, None);
             let victim = harness.kill_follower_and_wait_for_purge().await?;
             let leader = harness.run.cluster.wait_for_leader().await?;
@@ -94,18 +94,18 @@ async fn survives_faults_while_sending_snapshot_or_purging_log() -> Result<()> {
             harness.run.cluster.node_mut(victim).start()?;
             let outcome = harness.wait_for_failpoint_and_heal(&[leader], point, effect, &[]).await?;
             harness.run.end_fault(fault);
-            tell(point, effect, &format!("sender {outcome}"));
+            report_failpoint(point, effect, &format!("sender {outcome}"));
         }
     }
     for point in PURGE_CASES {
-        for effect in effects(point, &mut harness.rng) {
+        for effect in choose_effects(point, &mut harness.rng) {
             let (leader, _) = harness.leader_and_followers().await?;
-            for node in [leader, harness.any_follower().await?] {
+            for node in [leader, harness.random_follower().await?] {
                 let fault = harness.run.begin_fault(point, Some(node));
                 harness.arm(&[node], point, effect).await?;
                 let outcome = harness.wait_for_failpoint_and_heal(&[node], point, effect, &[]).await?;
                 harness.run.end_fault(fault);
-                tell(point, effect, &outcome);
+                report_failpoint(point, effect, &outcome);
             }
         }
     }

@@ -13,7 +13,7 @@ async fn survives_faults_during_log_truncation() -> Result<()> {
     let mut harness =
         Harness::start("survives_faults_during_log_truncation", frequent_snapshot_options(10_000_000)).await?;
     for point in CASES {
-        for effect in effects(point, &mut harness.rng) {
+        for effect in choose_effects(point, &mut harness.rng) {
             let (leader, followers) = harness.leader_and_followers().await?;
             let fault = harness.run.begin_fault(point, Some(leader));
             let failpoints = harness.failpoints(leader);
@@ -37,10 +37,10 @@ async fn survives_faults_during_log_truncation() -> Result<()> {
             };
             eventually(CLUSTER_TIMEOUT, "the others elect another leader", elected).await?;
             // The new leader's first message may have already triggered the failpoint and killed the node.
-            let _may_be_gone = failpoints.set("peer_append::send::before", "off").await;
+            let _result = failpoints.set("peer_append::send::before", "off").await;
             let outcome = harness.wait_for_failpoint_and_heal(&[leader], point, effect, &[]).await?;
             harness.run.end_fault(fault);
-            tell(point, effect, &format!("former leader {outcome}"));
+            report_failpoint(point, effect, &format!("former leader {outcome}"));
         }
     }
     harness.run.finish(&[C1, C2, C6, C7, C11]).await

@@ -39,8 +39,8 @@ impl JobState {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Request {
-    Take,
-    Give,
+    Acquire,
+    Release,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl ClientState {
     /// Returns the first request of a cycle, or `None` if the run is ending.
     pub(crate) fn first_request(&mut self, now: Moment, is_ending: bool) -> Option<Request> {
         self.sent_at = now;
-        (!is_ending).then_some(Request::Take)
+        (!is_ending).then_some(Request::Acquire)
     }
 
     /// Records `reply` and returns the next request, or `None` if the client is done.
@@ -102,7 +102,7 @@ impl ClientState {
                     CompareWorkload::TryBusy => stats.record_error("a held lock was granted again"),
                 }
                 self.sent_at = now;
-                Some(Request::Give)
+                Some(Request::Release)
             }
             (Reply::AlreadyHeld, CompareWorkload::TryBusy) => {
                 stats.record_latency(LatencyKind::DeniedTryLock, latency, now);
@@ -110,12 +110,12 @@ impl ClientState {
                 self.first_request(now, is_ending)
             }
             // This system has no wait queue, so retrying immediately is the fastest way to get the lock.
-            (Reply::AlreadyHeld, CompareWorkload::Contended) => (!is_ending).then_some(Request::Take),
+            (Reply::AlreadyHeld, CompareWorkload::Contended) => (!is_ending).then_some(Request::Acquire),
             // This client already holds the lock: an earlier request succeeded, but its reply was lost.
             (Reply::AlreadyHeld, CompareWorkload::Uncontended) => {
                 stats.record_error("an uncontended lock was already held");
                 self.sent_at = now;
-                Some(Request::Give)
+                Some(Request::Release)
             }
             (Reply::Released, workload) => {
                 stats.record_latency(LatencyKind::Release, latency, now);

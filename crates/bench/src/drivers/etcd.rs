@@ -151,18 +151,18 @@ impl UnaryClient for EtcdLockClient {
     async fn call(&mut self, request: Request, state: &ClientState) -> Result<Reply, String> {
         let Self { client, lease, key, workload } = self;
         Ok(match (request, workload) {
-            (Request::Take, CompareWorkload::Contended) => {
+            (Request::Acquire, CompareWorkload::Contended) => {
                 *key = client.lock(&state.lock_name, *lease).await?.key;
                 Reply::Acquired
             }
-            (Request::Give, CompareWorkload::Contended) => {
+            (Request::Release, CompareWorkload::Contended) => {
                 client.unlock(key.clone()).await?;
                 Reply::Released
             }
-            (Request::Take, _) if client.create_if_absent(&state.lock_name, *lease).await? => Reply::Acquired,
-            (Request::Take, _) => Reply::AlreadyHeld,
-            (Request::Give, _) if client.delete(&state.lock_name).await? => Reply::Released,
-            (Request::Give, _) => Reply::NotHeld,
+            (Request::Acquire, _) if client.create_if_absent(&state.lock_name, *lease).await? => Reply::Acquired,
+            (Request::Acquire, _) => Reply::AlreadyHeld,
+            (Request::Release, _) if client.delete(&state.lock_name).await? => Reply::Released,
+            (Request::Release, _) => Reply::NotHeld,
         })
     }
 }

@@ -41,22 +41,22 @@ impl HttpApi {
     /// Returns the path and body of a request. Benchmark lock names never need JSON escaping.
     fn path_and_body(&mut self, request: Request, lock: &str) -> (String, String) {
         match (self, request) {
-            (Self::Dapr { expiry_s }, Request::Take) => {
+            (Self::Dapr { expiry_s }, Request::Acquire) => {
                 let body = format!(r#"{{"resourceId":"{lock}","lockOwner":"{OWNER}","expiryInSeconds":{expiry_s}}}"#);
                 (format!("/v1.0-alpha1/lock/{DAPR_STORE}"), body)
             }
-            (Self::Dapr { .. }, Request::Give) => {
+            (Self::Dapr { .. }, Request::Release) => {
                 let body = format!(r#"{{"resourceId":"{lock}","lockOwner":"{OWNER}"}}"#);
                 (format!("/v1.0-alpha1/unlock/{DAPR_STORE}"), body)
             }
-            (Self::Hold { ttl_ms, id_prefix, hold_counts }, Request::Take) => {
+            (Self::Hold { ttl_ms, id_prefix, hold_counts }, Request::Acquire) => {
                 let number = hold_counts.entry(lock.to_owned()).or_default();
                 *number += 1;
                 let id = hold_id(*id_prefix, lock, *number);
                 let body = format!(r#"{{"id":"{id}","lock":"{lock}","owner":"{OWNER}","ttl_ms":{ttl_ms},"send":1}}"#);
                 ("/v1/hold".to_owned(), body)
             }
-            (Self::Hold { id_prefix, hold_counts, .. }, Request::Give) => {
+            (Self::Hold { id_prefix, hold_counts, .. }, Request::Release) => {
                 let id = hold_id(*id_prefix, lock, hold_counts.get(lock).copied().unwrap_or_default());
                 ("/v1/release".to_owned(), format!(r#"{{"id":"{id}"}}"#))
             }
@@ -69,10 +69,10 @@ impl HttpApi {
             Self::Hold { .. } => (r#"{"state":"held""#, r#"{"state":"refused""#, r#"{"released":true"#),
         };
         match request {
-            Request::Take if body.starts_with(acquired) => Some(Reply::Acquired),
-            Request::Take if body.starts_with(held) => Some(Reply::AlreadyHeld),
-            Request::Give if body.starts_with(released) => Some(Reply::Released),
-            Request::Give if is_ok => Some(Reply::NotHeld),
+            Request::Acquire if body.starts_with(acquired) => Some(Reply::Acquired),
+            Request::Acquire if body.starts_with(held) => Some(Reply::AlreadyHeld),
+            Request::Release if body.starts_with(released) => Some(Reply::Released),
+            Request::Release if is_ok => Some(Reply::NotHeld),
             _ => None,
         }
     }
@@ -124,10 +124,10 @@ mod tests {
         let mut input = BytesMut::from(first.as_bytes());
         input.extend_from_slice(&second.as_bytes()[..second.len() - 1]);
         let mut http = HttpCodec { api: HttpApi::Dapr { expiry_s: 30 } };
-        assert_eq!(http.decode_reply(Request::Take, &mut input), Ok(Some(Reply::Acquired)));
-        assert_eq!(http.decode_reply(Request::Give, &mut input), Ok(None));
+        assert_eq!(http.decode_reply(Request::Acquire, &mut input), Ok(Some(Reply::Acquired)));
+        assert_eq!(http.decode_reply(Request::Release, &mut input), Ok(None));
         input.extend_from_slice(b"}");
-        assert_eq!(http.decode_reply(Request::Give, &mut input), Ok(Some(Reply::NotHeld)));
+        assert_eq!(http.decode_reply(Request::Release, &mut input), Ok(Some(Reply::NotHeld)));
         assert!(input.is_empty());
     }
 }

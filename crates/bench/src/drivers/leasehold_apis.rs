@@ -104,12 +104,12 @@ impl UnaryClient for DaprGrpcClient {
         let (store_name, resource_id, lock_owner) = (DAPR_STORE.to_owned(), state.lock_name.clone(), OWNER.to_owned());
         let to_message = |status: tonic::Status| format!("{:?}: {}", status.code(), status.message());
         match request {
-            Request::Take => {
+            Request::Acquire => {
                 let request = TryLockRequest { store_name, resource_id, lock_owner, expiry_in_seconds: self.expiry_s };
                 let locked = self.dapr.try_lock_alpha1(request).await.map_err(to_message)?;
                 Ok(if locked.into_inner().success { Reply::Acquired } else { Reply::AlreadyHeld })
             }
-            Request::Give => {
+            Request::Release => {
                 let request = UnlockRequest { store_name, resource_id, lock_owner };
                 let unlocked = self.dapr.unlock_alpha1(request).await.map_err(to_message)?;
                 Ok(if unlocked.into_inner().status() == Status::Success { Reply::Released } else { Reply::NotHeld })

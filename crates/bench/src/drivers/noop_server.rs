@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::Stream;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_proto::v1::acquire_response::Result as Told;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::lock_service_server::{LockService, LockServiceServer};
 use leasehold_proto::v1::{self, AcquireRequest, AcquireResponse, Grant, Granted, ReleaseRequest, ReleaseResponse};
 use tonic::transport::Server;
@@ -47,7 +47,7 @@ impl LockService for NoopLockService {
         let token = self.last_token.fetch_add(1, Ordering::Relaxed) + 1;
         let grants = locks.into_iter().map(|lock| Grant { name: lock.name, token, ..Grant::default() }).collect();
         let granted = Granted { lease: format!("{token:032x}"), grants, ttl_ms, ..Granted::default() };
-        Ok(Response::new(AcquireResponse { result: Some(Told::Granted(granted)) }))
+        Ok(Response::new(AcquireResponse { result: Some(AcquireResult::Granted(granted)) }))
     }
 
     async fn release(&self, _: Request<ReleaseRequest>) -> RpcResult<ReleaseResponse> {

@@ -174,18 +174,18 @@ struct RespCodec {
 impl WireCodec for RespCodec {
     fn encode_request(&mut self, request: Request, state: &ClientState, out: &mut Vec<u8>) {
         match request {
-            Request::Take => encode(&["SET", &state.lock_name, LOCK_VALUE, "NX", "PX", &self.ttl_ms], out),
-            Request::Give => encode(&["EVALSHA", &self.sha, "1", &state.lock_name, LOCK_VALUE], out),
+            Request::Acquire => encode(&["SET", &state.lock_name, LOCK_VALUE, "NX", "PX", &self.ttl_ms], out),
+            Request::Release => encode(&["EVALSHA", &self.sha, "1", &state.lock_name, LOCK_VALUE], out),
         }
     }
 
     fn decode_reply(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String> {
         let Some(frame) = decode(input)? else { return Ok(None) };
         Ok(Some(match (request, frame) {
-            (Request::Take, BytesFrame::SimpleString(_)) => Reply::Acquired,
-            (Request::Take, BytesFrame::Null) => Reply::AlreadyHeld,
-            (Request::Give, BytesFrame::Integer(1)) => Reply::Released,
-            (Request::Give, BytesFrame::Integer(_)) => Reply::NotHeld,
+            (Request::Acquire, BytesFrame::SimpleString(_)) => Reply::Acquired,
+            (Request::Acquire, BytesFrame::Null) => Reply::AlreadyHeld,
+            (Request::Release, BytesFrame::Integer(1)) => Reply::Released,
+            (Request::Release, BytesFrame::Integer(_)) => Reply::NotHeld,
             (request, other) => return Err(format!("unexpected reply to {request:?}: {other:?}")),
         }))
     }
@@ -200,11 +200,11 @@ mod tests {
         let mut codec = RespCodec { sha: String::new(), ttl_ms: String::new() };
         let mut input = BytesMut::from(&b"+OK\r\n$-1\r\n:1\r\n:0\r"[..]);
         let mut read = |request| codec.decode_reply(request, &mut input);
-        assert_eq!(read(Request::Take), Ok(Some(Reply::Acquired)));
-        assert_eq!(read(Request::Take), Ok(Some(Reply::AlreadyHeld)));
-        assert_eq!(read(Request::Give), Ok(Some(Reply::Released)));
-        assert_eq!(read(Request::Give), Ok(None));
+        assert_eq!(read(Request::Acquire), Ok(Some(Reply::Acquired)));
+        assert_eq!(read(Request::Acquire), Ok(Some(Reply::AlreadyHeld)));
+        assert_eq!(read(Request::Release), Ok(Some(Reply::Released)));
+        assert_eq!(read(Request::Release), Ok(None));
         let mut input = BytesMut::from(&b"-LOADING wait\r\n"[..]);
-        assert_eq!(codec.decode_reply(Request::Take, &mut input), Err("LOADING wait".to_owned()));
+        assert_eq!(codec.decode_reply(Request::Acquire, &mut input), Err("LOADING wait".to_owned()));
     }
 }

@@ -253,8 +253,8 @@ impl WireCodec for JuteCodec {
     fn encode_request(&mut self, request: Request, state: &ClientState, out: &mut Vec<u8>) {
         self.xid = self.xid.checked_add(1).unwrap_or(1);
         match request {
-            Request::Take => write_create_request(self.xid, &state.lock_name, out),
-            Request::Give => write_delete_request(self.xid, &state.lock_name, out),
+            Request::Acquire => write_create_request(self.xid, &state.lock_name, out),
+            Request::Release => write_delete_request(self.xid, &state.lock_name, out),
         }
     }
 
@@ -271,10 +271,10 @@ impl WireCodec for JuteCodec {
         }
         let (_xid, _zxid, error) = (response.get_i32(), response.get_i64(), response.get_i32());
         match (request, error) {
-            (Request::Take, 0) => Ok(Some(Reply::Acquired)),
-            (Request::Take, ERR_NODE_EXISTS) => Ok(Some(Reply::AlreadyHeld)),
-            (Request::Give, 0) => Ok(Some(Reply::Released)),
-            (Request::Give, ERR_NO_NODE) => Ok(Some(Reply::NotHeld)),
+            (Request::Acquire, 0) => Ok(Some(Reply::Acquired)),
+            (Request::Acquire, ERR_NODE_EXISTS) => Ok(Some(Reply::AlreadyHeld)),
+            (Request::Release, 0) => Ok(Some(Reply::Released)),
+            (Request::Release, ERR_NO_NODE) => Ok(Some(Reply::NotHeld)),
             (request, error) => Err(format!("{request:?} request failed with error code {error}")),
         }
     }
@@ -305,11 +305,11 @@ mod tests {
         }
         let mut input = BytesMut::from(&response[..39]);
         let mut codec = JuteCodec { xid: 0 };
-        assert_eq!(codec.decode_reply(Request::Take, &mut input), Ok(Some(Reply::Acquired)));
-        assert_eq!(codec.decode_reply(Request::Take, &mut input), Ok(None));
+        assert_eq!(codec.decode_reply(Request::Acquire, &mut input), Ok(Some(Reply::Acquired)));
+        assert_eq!(codec.decode_reply(Request::Acquire, &mut input), Ok(None));
         input.extend_from_slice(&response[39..]);
-        assert_eq!(codec.decode_reply(Request::Take, &mut input), Ok(Some(Reply::AlreadyHeld)));
-        assert_eq!(codec.decode_reply(Request::Give, &mut input), Ok(Some(Reply::NotHeld)));
-        assert!(codec.decode_reply(Request::Give, &mut input).is_err());
+        assert_eq!(codec.decode_reply(Request::Acquire, &mut input), Ok(Some(Reply::AlreadyHeld)));
+        assert_eq!(codec.decode_reply(Request::Release, &mut input), Ok(Some(Reply::NotHeld)));
+        assert!(codec.decode_reply(Request::Release, &mut input).is_err());
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_proto::v1::AcquireResponse;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;
 
 use super::virtual_client::{
@@ -40,7 +40,7 @@ impl BusyLockHolder {
         match response {
             None => {}
             Some(Answer::OpenSession(_)) => self.is_session_open = true,
-            Some(Answer::Acquire(AcquireResponse { result: Some(Acquired::Granted(granted)) })) => {
+            Some(Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)) })) => {
                 self.held_count += granted.grants.len();
                 self.request_ids.start_new_request();
             }

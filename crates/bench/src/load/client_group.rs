@@ -9,7 +9,7 @@ use leasehold_client::clock::Moment;
 use leasehold_platform::net::{AuthChannel, Dialer};
 use leasehold_proto::v1::Error;
 use leasehold_proto::v1::answer::Answer;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use tokio::time::MissedTickBehavior;
 
 use super::connection::{OperationStream, dial_authenticated};
@@ -37,7 +37,7 @@ pub(crate) struct ClientGroup {
 struct PhaseState<'a> {
     phase: Phase,
     schedule: &'a Schedule,
-    outbox: Vec<(u64, Asked)>,
+    outbox: Vec<(u64, OperationKind)>,
     /// Whether each client is waiting for a response.
     in_flight: Vec<bool>,
     timers: BinaryHeap<Reverse<(Moment, usize)>>,

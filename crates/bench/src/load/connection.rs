@@ -7,7 +7,7 @@ use leasehold_cli::exit::{Exit, Failure};
 use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
 use leasehold_platform::net::{AuthChannel, Dialer};
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_proto::v1::{ConnectRequest, ConnectResponse, Operation};
 use tokio::sync::mpsc;
 use tonic::transport::{Channel, Endpoint};
@@ -120,7 +120,7 @@ impl OperationStream {
     }
 
     /// Sends all pending operations. If the stream has closed, the error surfaces on the response stream.
-    pub(crate) fn send(&self, pending: &mut Vec<(u64, Asked)>) {
+    pub(crate) fn send(&self, pending: &mut Vec<(u64, OperationKind)>) {
         while !pending.is_empty() {
             let batch_len = pending.len().min(MESSAGE_OPERATIONS_MAX);
             let operation = |(id, operation)| Operation { id, timeout_ms: 0, operation: Some(operation) };

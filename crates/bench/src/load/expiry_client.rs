@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_client::clock::Moment;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 use leasehold_proto::v1::{AcquireResponse, RenewLease, RenewRequest};
@@ -90,7 +90,10 @@ impl ExpiryClient {
 
     fn handle_response(&mut self, context: &mut StepContext<'_>, response: Answer) -> Step {
         match (self.state.clone(), response) {
-            (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(Acquired::Granted(granted)) })) => {
+            (
+                ExpiryState::Waiting,
+                Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)) }),
+            ) => {
                 self.record_grant(context);
                 self.token = granted.grants.first().map_or(0, |grant| grant.token);
                 // The exact time of the grant is unknown, so renew the lease to get a known expiry time.
@@ -100,7 +103,7 @@ impl ExpiryClient {
                 }
                 Step::Send(self.current_operation())
             }
-            (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(Acquired::WaitEnded(_)) })) => {
+            (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(AcquireResult::WaitEnded(_)) })) => {
                 self.state = if context.is_ending { ExpiryState::Idle } else { ExpiryState::Waiting };
                 self.next_step(context)
             }

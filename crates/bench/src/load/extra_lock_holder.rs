@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use leasehold_client::clock::Moment;
 use leasehold_proto::v1::AcquireResponse;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;
 
 use super::to_millis;
@@ -52,7 +52,7 @@ impl ExtraLockHolder {
     fn acquire_next(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
         match response {
             None => {}
-            Some(Answer::Acquire(AcquireResponse { result: Some(Acquired::Granted(granted)) })) => {
+            Some(Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)) })) => {
                 self.tokens.extend(granted.grants.first().map(|grant| grant.token));
                 self.request_ids.start_new_request();
             }

@@ -126,7 +126,7 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
     let mut leader_cpu_percent = None;
     if phase_result.is_ok() {
         let schedule = Schedule::starting_now(&clock, plan.warm_up, plan.duration, stop);
-        groups.iter_mut().for_each(|lane| lane.stats.set_window(schedule.window));
+        groups.iter_mut().for_each(|group| group.stats.set_window(schedule.window));
         let longest_wait = Duration::from_millis(WAIT_MS).max(plan.ttl.min(Duration::from_secs(60)));
         let deadline = schedule.window.ends_at.after(longest_wait + DRAIN_TIMEOUT);
         let running = run_phase(&mut groups, Phase::Run, &schedule, deadline, plan.unary);
@@ -134,7 +134,7 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
     }
     let cleanup_result = run_phase(&mut groups, Phase::Cleanup, &untimed, phase_deadline(&clock), plan.unary).await;
     let mut stats = Stats::default();
-    groups.iter().for_each(|lane| stats.merge(&lane.stats));
+    groups.iter().for_each(|group| stats.merge(&group.stats));
     phase_result.and(cleanup_result).map_err(|problem| unavailable(append_error_counts(&problem, &stats)))?;
     Ok(RunResult { stats, leader_cpu_percent })
 }
@@ -163,19 +163,19 @@ async fn connect_groups(plan: &RunPlan) -> Result<Vec<ClientGroup>, String> {
     }
     let mut groups = Vec::with_capacity(plan.connections);
     while let Some(opened) = opening.join_next().await {
-        let (index, lane) = opened.map_err(|error| error.to_string())?;
-        groups.push((index, lane?));
+        let (index, group) = opened.map_err(|error| error.to_string())?;
+        groups.push((index, group?));
     }
     groups.sort_unstable_by_key(|(index, _)| *index);
-    Ok(groups.into_iter().map(|(_, lane)| lane).collect())
+    Ok(groups.into_iter().map(|(_, group)| group).collect())
 }
 
 /// Creates the workload's clients and distributes them across the groups.
 fn assign_clients(plan: &RunPlan, clock: &Clock, groups: &mut [ClientGroup]) {
     let clients = create_clients(plan, clock.now());
     let count = groups.len();
-    for (index, caller) in clients.into_iter().enumerate() {
-        groups[index % count].clients.push(caller);
+    for (index, client) in clients.into_iter().enumerate() {
+        groups[index % count].clients.push(client);
     }
 }
 
@@ -260,29 +260,29 @@ async fn run_phase(
     unary: bool,
 ) -> Result<(), String> {
     let mut tasks = JoinSet::new();
-    for (index, mut lane) in std::mem::take(groups).into_iter().enumerate() {
+    for (index, mut group) in std::mem::take(groups).into_iter().enumerate() {
         let schedule = schedule.clone();
         tasks.spawn(async move {
             let phase_result = match unary {
-                true => lane.run_phase_unary(phase, &schedule, deadline).await,
-                false => lane.run_phase(phase, &schedule, deadline).await,
+                true => group.run_phase_unary(phase, &schedule, deadline).await,
+                false => group.run_phase(phase, &schedule, deadline).await,
             };
-            (index, lane, phase_result)
+            (index, group, phase_result)
         });
     }
     let mut phase_result = Ok(());
     let mut finished = Vec::with_capacity(tasks.len());
     while let Some(task) = tasks.join_next().await {
         match task {
-            Ok((index, lane, result)) => {
-                finished.push((index, lane));
+            Ok((index, group, result)) => {
+                finished.push((index, group));
                 phase_result = phase_result.and(result);
             }
             Err(error) => phase_result = Err(format!("a connection task failed: {error}")),
         }
     }
     finished.sort_unstable_by_key(|(index, _)| *index);
-    groups.extend(finished.into_iter().map(|(_, lane)| lane));
+    groups.extend(finished.into_iter().map(|(_, group)| group));
     phase_result
 }
 

@@ -53,18 +53,18 @@ enum Scale {
 /// Lower latencies are clamped to this value.
 const LATENCY_MS_MIN: f64 = 0.01;
 
-fn max_coordinate(lines: &[Series], value: fn(&(f64, f64)) -> f64) -> f64 {
-    lines.iter().flat_map(|line| &line.points).map(value).fold(0.0, f64::max)
+fn max_coordinate(series: &[Series], value: fn(&(f64, f64)) -> f64) -> f64 {
+    series.iter().flat_map(|line| &line.points).map(value).fold(0.0, f64::max)
 }
 
 impl Scale {
-    fn linear(lines: &[Series]) -> Self {
-        Self::Linear(max_coordinate(lines, |point| point.1).max(1e-9) * 1.05)
+    fn linear(series: &[Series]) -> Self {
+        Self::Linear(max_coordinate(series, |point| point.1).max(1e-9) * 1.05)
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "latencies span a few powers of ten")]
-    fn log10(lines: &[Series]) -> Self {
-        let values = || lines.iter().flat_map(|line| &line.points).map(|point| point.1.max(LATENCY_MS_MIN).log10());
+    fn log10(series: &[Series]) -> Self {
+        let values = || series.iter().flat_map(|line| &line.points).map(|point| point.1.max(LATENCY_MS_MIN).log10());
         let (low, high) = (values().fold(0.0, f64::min).floor() as i32, values().fold(0.0, f64::max).ceil() as i32);
         Self::Log10(low, high.max(low + 1))
     }
@@ -89,8 +89,8 @@ impl Scale {
 }
 
 impl Panel {
-    fn new(top: f64, lines: &[Series], scale: Scale) -> Self {
-        Self { top, x_max: max_coordinate(lines, |point| point.0).max(1e-9), scale }
+    fn new(top: f64, series: &[Series], scale: Scale) -> Self {
+        Self { top, x_max: max_coordinate(series, |point| point.0).max(1e-9), scale }
     }
 
     fn x(&self, value: f64) -> f64 {
@@ -101,7 +101,7 @@ impl Panel {
         self.top + PANEL_HEIGHT * (1.0 - self.scale.normalize(value))
     }
 
-    fn draw(&self, svg: &mut SvgWriter, lines: &[Series], unit: &str, ticks: &[(f64, String)]) {
+    fn draw(&self, svg: &mut SvgWriter, series: &[Series], unit: &str, ticks: &[(f64, String)]) {
         for value in self.scale.ticks() {
             let y = self.y(value);
             svg.path(&format!("M{MARGIN_LEFT} {y:.1}H{:.1}", WIDTH - MARGIN_RIGHT), "#ddd", 1.0);
@@ -112,7 +112,7 @@ impl Panel {
             svg.text((self.x(*value), self.top + PANEL_HEIGHT + 16.0), "middle", name);
         }
         svg.text((MARGIN_LEFT, self.top - 8.0), "start", unit);
-        for (index, line) in lines.iter().enumerate() {
+        for (index, line) in series.iter().enumerate() {
             let color = COLORS[index % COLORS.len()];
             svg.polyline(line.points.iter().map(|(x, y)| (self.x(*x), self.y(*y))), color);
             #[expect(clippy::cast_precision_loss, reason = "a picture has few lines")]

@@ -8,7 +8,7 @@ use leasehold_platform::net::AuthChannel;
 use leasehold_proto::v1::Error;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -96,14 +96,14 @@ async fn run_client(
 }
 
 /// Sends `operation` as a unary call. Supports only the operations that the workloads use.
-async fn call(client: &mut LockServiceClient<AuthChannel>, operation: Asked) -> Result<Answer, Status> {
+async fn call(client: &mut LockServiceClient<AuthChannel>, operation: OperationKind) -> Result<Answer, Status> {
     Ok(match operation {
-        Asked::Acquire(request) => Answer::Acquire(client.acquire(request).await?.into_inner()),
-        Asked::Release(request) => Answer::Release(client.release(request).await?.into_inner()),
-        Asked::Renew(request) => Answer::Renew(client.renew(request).await?.into_inner()),
-        Asked::CloseLease(request) => Answer::CloseLease(client.close_lease(request).await?.into_inner()),
-        Asked::OpenSession(request) => Answer::OpenSession(client.open_session(request).await?.into_inner()),
-        Asked::Get(request) => Answer::Get(client.get(request).await?.into_inner()),
+        OperationKind::Acquire(request) => Answer::Acquire(client.acquire(request).await?.into_inner()),
+        OperationKind::Release(request) => Answer::Release(client.release(request).await?.into_inner()),
+        OperationKind::Renew(request) => Answer::Renew(client.renew(request).await?.into_inner()),
+        OperationKind::CloseLease(request) => Answer::CloseLease(client.close_lease(request).await?.into_inner()),
+        OperationKind::OpenSession(request) => Answer::OpenSession(client.open_session(request).await?.into_inner()),
+        OperationKind::Get(request) => Answer::Get(client.get(request).await?.into_inner()),
         other => return Err(Status::unimplemented(format!("{other:?} is not sent by any workload"))),
     })
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold_client::clock::Moment;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 use leasehold_proto::v1::{AcquireResponse, GetRequest, Granted};
@@ -209,12 +209,12 @@ impl Worker {
         context: &mut StepContext<'_>,
         action: Action,
         sent_at: Moment,
-        result: Acquired,
+        result: AcquireResult,
     ) -> Step {
         let latency = context.now.since(sent_at);
         match (result, action) {
-            (Acquired::Granted(granted), action) => self.handle_grant(context, action, sent_at, &granted),
-            (Acquired::Held(_), Action::TryBusy(_)) => {
+            (AcquireResult::Granted(granted), action) => self.handle_grant(context, action, sent_at, &granted),
+            (AcquireResult::Held(_), Action::TryBusy(_)) => {
                 context.stats.record_latency(LatencyKind::DeniedTryLock, latency, context.now);
                 context.stats.record_completed(1, context.now);
                 self.state = WorkerState::Idle;
@@ -222,12 +222,12 @@ impl Worker {
             }
             // Retrying with the same request id keeps the queue position. At the end of the run, closing the session
             // removes the waiter.
-            (Acquired::WaitEnded(_), Action::Contended(_)) if context.is_ending => {
+            (AcquireResult::WaitEnded(_), Action::Contended(_)) if context.is_ending => {
                 self.state = WorkerState::Idle;
                 Step::Done
             }
-            (Acquired::WaitEnded(_), Action::Contended(_)) => Step::Send(self.current_operation()),
-            (Acquired::Ended(_), _) => {
+            (AcquireResult::WaitEnded(_), Action::Contended(_)) => Step::Send(self.current_operation()),
+            (AcquireResult::Ended(_), _) => {
                 context.stats.record_error("a lock was lost before its grant was reported");
                 self.state = WorkerState::Idle;
                 self.next_step(context)

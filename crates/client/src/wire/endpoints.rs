@@ -108,17 +108,17 @@ impl Endpoints {
         endpoints
     }
 
-    pub(crate) fn new(listed_count: &[String], pinned_max: usize, start: usize) -> Self {
+    pub(crate) fn new(addresses: &[String], pinned_max: usize, start: usize) -> Self {
         let slot = |address: &String| {
             EndpointSlot(Mutex::new(EndpointState { address: address.clone(), ..EndpointState::default() }))
         };
         let spare_slots = std::iter::repeat_with(EndpointSlot::default).take(pinned_max + DISCOVERED_ENDPOINTS_MAX);
-        let slots = listed_count.iter().map(slot).chain(spare_slots).collect();
-        let (listed_count, discovered_start) = (listed_count.len(), listed_count.len() + pinned_max);
+        let slots = addresses.iter().map(slot).chain(spare_slots).collect();
+        let (addresses, discovered_start) = (addresses.len(), addresses.len() + pinned_max);
         let slots_end = AtomicUsize::new(discovered_start);
         Self {
             slots,
-            listed_count,
+            listed_count: addresses,
             discovered_start,
             slots_end,
             start,

@@ -204,8 +204,8 @@ mod tests {
     use super::*;
 
     fn get_operation(name_bytes: usize) -> Operation {
-        let get_operation = GetRequest { name: "n".repeat(name_bytes), ..Default::default() };
-        Operation { id: 1, timeout_ms: 0, operation: Some(operation::Operation::Get(get_operation)) }
+        let request = GetRequest { name: "n".repeat(name_bytes), ..Default::default() };
+        Operation { id: 1, timeout_ms: 0, operation: Some(operation::Operation::Get(request)) }
     }
 
     #[tokio::test]

@@ -235,12 +235,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let index = meta.last_log_id.map_or(0, |id| id.index);
         let published = Arc::clone(&self.published);
         let file = snapshot.clone();
-        let read_head =
+        let read_header =
             move || descriptors::retry_while_exhausted(|| file.state_header().map_err(descriptors::to_io_error));
-        let head = spawn_blocking(read_head).await.map_err(io::Error::other)??;
+        let header = spawn_blocking(read_header).await.map_err(io::Error::other)??;
         self.published
             .level_guard
-            .check_state("snapshot", &snapshot.path, head.level)
+            .check_state("snapshot", &snapshot.path, header.level)
             .map_err(unsupported_level_error)?;
         // The file is durable, so recovery will find it regardless of what happens to the checkpoint. Remove older
         // snapshots now, because the checkpoint may need their disk space.

@@ -168,11 +168,11 @@ fn open_all(
     };
     failpoint!("recovery::snapshot::after").map_err(|error| data_error(&error))?;
     let purged = log.purged().map(|id| id.index);
-    let level = LevelGuard::new(level_max);
+    let level_guard = LevelGuard::new(level_max);
     // Ignore a snapshot that ends before the log begins.
     let snapshot = snapshot.filter(|file| file.header.last_entry.map(|id| id.index) >= purged);
     let can_rebuild = purged.is_none() || snapshot.is_some();
-    let (checkpoint, state) = open_checkpoint(storage.backend(), checkpoint_dir, &level, can_rebuild)?;
+    let (checkpoint, state) = open_checkpoint(storage.backend(), checkpoint_dir, &level_guard, can_rebuild)?;
     failpoint!("recovery::checkpoint::after").map_err(|error| data_error(&error))?;
     let source = choose_state_source(state, snapshot.as_ref(), purged);
     let state = match source.map_err(|missing| {
@@ -189,8 +189,8 @@ fn open_all(
             StateMachine::new()
         }
         StateSource::Snapshot(file) => {
-            let head = file.state_header().map_err(|error| data_error(&error))?;
-            level.check_state("snapshot", &file.path, head.level).map_err(level_error)?;
+            let header = file.state_header().map_err(|error| data_error(&error))?;
+            level_guard.check_state("snapshot", &file.path, header.level).map_err(level_error)?;
             let state = file.load().map_err(|error| data_error(&error))?;
             // The checkpoint may need the disk space used by older snapshots.
             file.remove_older(snapshot_dir).map_err(|error| data_error(&error))?;
@@ -259,13 +259,13 @@ fn level_error(error: UnsupportedLevel) -> StartError {
 fn open_checkpoint(
     backend: &dyn Backend,
     dir: &Path,
-    level: &LevelGuard,
+    level_guard: &LevelGuard,
     can_rebuild: bool,
 ) -> Result<(Checkpoint, Option<StateMachine>), StartError> {
     let open = || {
         let checkpoint = backend.open_checkpoint(dir)?;
-        let head = checkpoint.header()?;
-        let rejection = head.and_then(|head| level.check_state("checkpoint", dir, head.level).err());
+        let header = checkpoint.header()?;
+        let rejection = header.and_then(|header| level_guard.check_state("checkpoint", dir, header.level).err());
         let state = if rejection.is_none() { checkpoint.load()? } else { None };
         Ok((checkpoint, state, rejection))
     };

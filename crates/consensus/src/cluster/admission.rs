@@ -105,9 +105,9 @@ impl Admission {
         async_stream::stream! {
             loop {
                 let progress = Box::pin(self.step(&candidate)).await;
-                let goes_on = progress.state() == pb::join_progress::State::CatchingUp;
+                let is_catching_up = progress.state() == pb::join_progress::State::CatchingUp;
                 yield progress;
-                if !goes_on {
+                if !is_catching_up {
                     return;
                 }
                 tokio::time::sleep(STEP_INTERVAL).await;
@@ -191,23 +191,23 @@ impl Admission {
 
     /// Rejects a candidate that is unreachable, or whose node may still be running on another data directory.
     async fn check_candidate(&self, candidate: &JoinCandidate, membership: &Membership) -> Result<(), String> {
-        let (slot, address) = (node_number(candidate.id), &candidate.member.peer_address);
+        let (number, address) = (node_number(candidate.id), &candidate.member.peer_address);
         if !self.transport.is_member_at(address, candidate.id, &candidate.member).await {
             return Err(format!(
-                "the leader cannot reach node {slot} at {address}, its address in --peers: correct the address, or \
+                "the leader cannot reach node {number} at {address}, its address in --peers: correct the address, or \
                  open the port"
             ));
         }
-        let is_old = |voter: &RaftId| node_number(*voter) == slot;
+        let is_old = |voter: &RaftId| node_number(*voter) == number;
         let old: Vec<(RaftId, &Member)> =
             membership.voter_ids().filter(is_old).filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
         if old.is_empty() {
-            let is_expected = self.transport.address_book.configured().contains(&slot)
+            let is_expected = self.transport.address_book.configured().contains(&number)
                 && self.published.state.read().grace_period_left_ms().is_some();
             if !candidate.is_new_node && !is_expected {
-                return Err(format!("the cluster has no node {slot}: start this node with --join to add it"));
+                return Err(format!("the cluster has no node {number}: start this node with --join to add it"));
             }
-            return self.check_can_add_node(slot, address, membership).await;
+            return self.check_can_add_node(number, address, membership).await;
         }
         for (id, member) in old {
             let found = self.transport.address_book.find(id, member, &self.transport).await;
@@ -217,7 +217,7 @@ impl Admission {
                 None if last_address == *address => OldMemberState::AddressReused(self.changes.time_since_contact(id)),
                 None => OldMemberState::Unreachable(self.changes.time_since_contact(id)),
             };
-            state.check_replaceable(slot, &last_address)?;
+            state.check_replaceable(number, &last_address)?;
         }
         Ok(())
     }
@@ -226,8 +226,8 @@ impl Admission {
 impl Admission {
     /// Rejects a new node while any voter lists only itself in `--peers`. That voter would bootstrap a second cluster
     /// if it lost its data directory.
-    async fn check_can_add_node(&self, slot: u64, address: &str, membership: &Membership) -> Result<(), String> {
-        let nodes: BTreeSet<u64> = membership.voter_ids().map(node_number).chain([slot]).collect();
+    async fn check_can_add_node(&self, number: u64, address: &str, membership: &Membership) -> Result<(), String> {
+        let nodes: BTreeSet<u64> = membership.voter_ids().map(node_number).chain([number]).collect();
         for (id, member) in membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?))) {
             let voter = node_number(id);
             let listed = if id == self.changes.own_id() {
@@ -241,7 +241,7 @@ impl Admission {
                 }
                 response.listed
             };
-            check_lists_other_node(voter, &listed, &nodes, &format!("{slot}={address}"))?;
+            check_lists_other_node(voter, &listed, &nodes, &format!("{number}={address}"))?;
         }
         Ok(())
     }

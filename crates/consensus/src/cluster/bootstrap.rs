@@ -144,13 +144,13 @@ impl Bootstrap {
 
     /// Returns this node's voter status, or `None` if openraft has stopped.
     async fn voter_status(&self, own: Identity) -> Option<VoterStatus> {
-        let has_voted = self.identity.has_voted();
+        let has_been_voter = self.identity.has_been_voter();
         // Read the Raft state directly: right after startup, openraft's metrics do not reflect the log yet.
         let status = self.raft.with_raft_state(move |state| {
             let memberships = &state.membership_state;
             VoterStatus::from_memberships(
                 own,
-                has_voted,
+                has_been_voter,
                 memberships.committed().membership(),
                 memberships.effective().membership(),
             )
@@ -167,7 +167,7 @@ impl Bootstrap {
             if is_joined_id(own.node_id) {
                 // Record this only now: an uncommitted promotion can be discarded, and the node must then be able to
                 // join again.
-                self.identity.record_vote();
+                self.identity.mark_as_voter();
                 tracing::info!(node_id = self.options.node_id, "this node has joined as a voter");
             }
             return BootstrapStep::Formed;

@@ -133,11 +133,11 @@ impl MembershipChanger {
             let metrics = metrics.borrow_watched();
             (metrics.state == ServerState::Leader, metrics.vote)
         };
-        let mut leading = self.leader_since.lock();
+        let mut leader_since = self.leader_since.lock();
         if !is_leader {
-            *leading = None;
-        } else if leading.is_none_or(|(known, _)| known != vote) {
-            *leading = Some((vote, self.clock.monotonic()));
+            *leader_since = None;
+        } else if leader_since.is_none_or(|(known, _)| known != vote) {
+            *leader_since = Some((vote, self.clock.monotonic()));
         }
     }
 
@@ -186,8 +186,8 @@ pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> Memb
 }
 
 /// Builds the change that removes all members with this node number.
-pub(crate) fn removal_change(membership: &Membership, slot: u64) -> MembershipChange {
-    let belongs_to_node = |id: &RaftId| node_number(*id) == slot;
+pub(crate) fn removal_change(membership: &Membership, number: u64) -> MembershipChange {
+    let belongs_to_node = |id: &RaftId| node_number(*id) == number;
     ChangeMembers::Batch(vec![
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(belongs_to_node).collect()),
         ChangeMembers::RemoveNodes(learners(membership).filter(belongs_to_node).collect()),
@@ -221,8 +221,8 @@ mod tests {
         let mut changes = raft.server_metrics();
         let finished = async {
             loop {
-                let now = Arc::clone(&changes.borrow_watched().committed_membership_config);
-                if now.log_id().is_some_and(|id| id > joint_log_id) && !is_joint(now.membership()) {
+                let committed = Arc::clone(&changes.borrow_watched().committed_membership_config);
+                if committed.log_id().is_some_and(|id| id > joint_log_id) && !is_joint(committed.membership()) {
                     break;
                 }
                 changes.changed().await.unwrap();

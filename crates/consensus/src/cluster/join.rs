@@ -17,7 +17,7 @@ use crate::types::{Member, StopReason};
 /// How long to wait for each progress update from the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of progress updates per log line.
-const RESPONSES_PER_LOG: u32 = 50;
+const UPDATES_PER_LOG: u32 = 50;
 
 impl Bootstrap {
     /// Sends a join request to the leader and follows the progress updates.
@@ -62,7 +62,7 @@ impl Bootstrap {
                         update.matched,
                         update.last
                     );
-                    if update_count.is_multiple_of(RESPONSES_PER_LOG) {
+                    if update_count.is_multiple_of(UPDATES_PER_LOG) {
                         tracing::info!(node_id = self.options.node_id, "{text}");
                     }
                     update_count += 1;

@@ -79,8 +79,8 @@ impl RemovalWatcher {
             let last = &metrics.membership_config;
             let at = last.log_id().as_ref()?.index;
             let committed = metrics.committed_membership_config.membership();
-            if VoterStatus::from_memberships(own, self.identity.has_voted(), committed, last.membership())
-                == VoterStatus::NeverVoted
+            if VoterStatus::from_memberships(own, self.identity.has_been_voter(), committed, last.membership())
+                == VoterStatus::NeverVoter
             {
                 // The node is still joining, and the join retries by itself.
                 return None;

@@ -28,17 +28,17 @@ pub(crate) enum RemoveOutcome {
 
 impl NodeRemover {
     /// Removes a node, including any members left over from its earlier data directories.
-    pub(crate) async fn remove(&self, slot: u64) -> RemoveOutcome {
+    pub(crate) async fn remove(&self, number: u64) -> RemoveOutcome {
         let Some(committed) = self.changes.committed_membership().filter(|committed| !is_joint(committed.membership()))
         else {
             return RemoveOutcome::NotLeader;
         };
         let membership = committed.membership();
-        let belongs_to_node = |id: &RaftId| node_number(*id) == slot;
+        let belongs_to_node = |id: &RaftId| node_number(*id) == number;
         if !membership.nodes().any(|(id, _)| belongs_to_node(id)) {
             let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| node_number(*id)).collect();
             return RemoveOutcome::UnknownNode(format!(
-                "the cluster has no node {slot}; its nodes are {}",
+                "the cluster has no node {number}; its nodes are {}",
                 format_numbers(&nodes)
             ));
         }
@@ -51,14 +51,14 @@ impl NodeRemover {
             let all: BTreeSet<RaftId> = membership.voter_ids().collect();
             probes.await.into_iter().partition(|(id, _)| all.contains(id))
         };
-        if let Err(reason) = check_quorum_after_removal(slot, &voters) {
+        if let Err(reason) = check_quorum_after_removal(number, &voters) {
             return RemoveOutcome::Rejected(reason);
         }
         if !voters.iter().any(|(id, _)| belongs_to_node(id))
             && learners.iter().any(|(id, is_up)| belongs_to_node(id) && *is_up)
         {
             return RemoveOutcome::Rejected(format!(
-                "node {slot} is joining and would rejoin if removed: stop it first"
+                "node {number} is joining and would rejoin if removed: stop it first"
             ));
         }
         if belongs_to_node(&self.changes.own_id()) {
@@ -66,8 +66,8 @@ impl NodeRemover {
             self.changes.transfer_leadership().await;
             return RemoveOutcome::NotLeader;
         }
-        tracing::info!(node = slot, "removing a node from the cluster");
-        self.changes.change_membership(&committed, removal_change(membership, slot)).await;
+        tracing::info!(node = number, "removing a node from the cluster");
+        self.changes.change_membership(&committed, removal_change(membership, number)).await;
         let is_removed = self
             .changes
             .committed_membership()
@@ -78,16 +78,16 @@ impl NodeRemover {
 
 /// Returns an error unless the reachable voters are a majority of the remaining voters. They must also be a majority of
 /// the current voters, which have to commit the change.
-fn check_quorum_after_removal(slot: u64, voters: &[(RaftId, bool)]) -> Result<(), String> {
-    let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| node_number(*id) != slot).collect();
+fn check_quorum_after_removal(number: u64, voters: &[(RaftId, bool)]) -> Result<(), String> {
+    let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| node_number(*id) != number).collect();
     let has_majority = |voters: &[(RaftId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
     if remaining.is_empty() {
-        return Err(format!("node {slot} is the only node in the cluster"));
+        return Err(format!("node {number} is the only node in the cluster"));
     }
     let problem = match (has_majority(voters), has_majority(&remaining)) {
         (true, true) => return Ok(()),
         (false, _) => "the cluster has no majority".to_owned(),
-        (true, false) => format!("without node {slot} the cluster would have no majority"),
+        (true, false) => format!("without node {number} the cluster would have no majority"),
     };
     let unreachable: BTreeSet<u64> =
         voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| node_number(*id)).collect();

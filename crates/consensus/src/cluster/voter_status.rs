@@ -11,7 +11,7 @@ pub(crate) enum VoterStatus {
     ///
     /// It must not rejoin, because it may have been replaced by a directory that is only temporarily down.
     Unconfirmed,
-    NeverVoted,
+    NeverVoter,
 }
 
 impl VoterStatus {
@@ -21,23 +21,23 @@ impl VoterStatus {
     /// voter: the leader may have replicated the very membership that removes it.
     pub(crate) fn from_memberships(
         identity: Identity,
-        has_voted: bool,
+        has_been_voter: bool,
         committed: &Membership,
         latest: &Membership,
     ) -> Self {
         let id = identity.node_id;
         if !is_joined_id(id) {
-            return if latest.nodes().next().is_some() { Self::Member } else { Self::NeverVoted };
+            return if latest.nodes().next().is_some() { Self::Member } else { Self::NeverVoter };
         }
         // A joining directory replays old memberships first. It counts as a member only once it is in every voter set:
         // while its predecessor is still a voter, losing another node would leave no quorum.
         let configs = committed.get_joint_config();
         if !configs.is_empty() && configs.iter().all(|voters| voters.contains(&id)) {
             Self::Member
-        } else if has_voted || committed.voter_ids().chain(latest.voter_ids()).any(|voter| voter == id) {
+        } else if has_been_voter || committed.voter_ids().chain(latest.voter_ids()).any(|voter| voter == id) {
             Self::Unconfirmed
         } else {
-            Self::NeverVoted
+            Self::NeverVoter
         }
     }
 }
@@ -73,7 +73,7 @@ mod tests {
         assert_eq!(
             cases,
             [
-                VoterStatus::NeverVoted,
+                VoterStatus::NeverVoter,
                 VoterStatus::Unconfirmed,
                 VoterStatus::Unconfirmed,
                 VoterStatus::Unconfirmed,
@@ -89,6 +89,6 @@ mod tests {
         let initial = membership(&[&[1, 2, 3]], 1);
         let none = Membership::default();
         assert_eq!(VoterStatus::from_memberships(identity(3), false, &none, &initial), VoterStatus::Member);
-        assert_eq!(VoterStatus::from_memberships(identity(3), false, &none, &none), VoterStatus::NeverVoted);
+        assert_eq!(VoterStatus::from_memberships(identity(3), false, &none, &none), VoterStatus::NeverVoter);
     }
 }

@@ -104,18 +104,18 @@ impl DivergenceDetector {
         let (members, voters) = self.members();
         self.stats.lock().members.retain(|member, _| members.contains_key(member));
         let responses = self.fetch_uncompared_hashes(&members).await;
-        let states = self.own_hashes();
+        let hashes_by_index = self.own_hashes();
         let responses = responses
             .into_iter()
-            .map(|(member, peer_hashes)| (member, filter_matching_entries(&states, peer_hashes)))
+            .map(|(member, peer_hashes)| (member, filter_matching_entries(&hashes_by_index, peer_hashes)))
             .collect();
-        let own: Hashes = states.iter().map(|(index, state)| (*index, state.hash)).collect();
+        let own: Hashes = hashes_by_index.iter().map(|(index, state)| (*index, state.hash)).collect();
         self.compare_all(&own, &responses);
         let index = self.mismatch.as_ref()?.index();
         let reported = self.fetch_hashes_from(index, &members).await;
         let mut reported: BTreeMap<u64, Hashes> = reported
             .into_iter()
-            .map(|(member, peer_hashes)| (member, filter_matching_entries(&states, peer_hashes)))
+            .map(|(member, peer_hashes)| (member, filter_matching_entries(&hashes_by_index, peer_hashes)))
             .collect();
         reported.insert(self.own_id, own.into_iter().filter(|(known, _)| *known >= index).collect());
         match self.mismatch.as_mut()?.decide(self.own_id, &voters, &reported) {
@@ -140,9 +140,9 @@ impl DivergenceDetector {
     fn own_hashes(&self) -> StateHashesByIndex {
         // Lock order: the state first, then `state_hashes`, as when a snapshot is installed.
         let current = self.published.current_hash();
-        let mut states = self.published.state_hashes.lock().all();
-        states.extend(current);
-        states
+        let mut hashes_by_index = self.published.state_hashes.lock().all();
+        hashes_by_index.extend(current);
+        hashes_by_index
     }
 
     /// Fetches from each member the hashes after the last index at which it agreed with this node.
@@ -231,14 +231,14 @@ fn filter_matching_entries(own: &StateHashesByIndex, peer_hashes: PeerHashes) ->
 pub(crate) fn build_response(published: &PublishedState, after: u64) -> pb::StateHashesResponse {
     let current = published.current_hash();
     let recorded = published.state_hashes.lock().after(after);
-    let states: StateHashesByIndex = recorded.into_iter().chain(current).collect();
+    let hashes_by_index: StateHashesByIndex = recorded.into_iter().chain(current).collect();
     let to_pb = |(index, StateHash { leader, hash }): (u64, StateHash)| pb::StateHash {
         index,
         high: (hash >> 64) as u64,
         low: hash as u64,
         leader: Some(pb::LeaderId { term: leader.term, node: leader.node }),
     };
-    pb::StateHashesResponse { hashes: states.into_iter().map(to_pb).collect() }
+    pb::StateHashesResponse { hashes: hashes_by_index.into_iter().map(to_pb).collect() }
 }
 
 #[cfg(test)]

@@ -138,8 +138,8 @@ impl ForeignClusterDetector {
         if known == *saved {
             return;
         }
-        let (data_dir, before, now) = (self.data_dir.clone(), saved.clone(), known.clone());
-        match spawn_blocking(move || past_addresses::write(&data_dir, &before, &now)).await {
+        let (data_dir, before, current) = (self.data_dir.clone(), saved.clone(), known.clone());
+        match spawn_blocking(move || past_addresses::write(&data_dir, &before, &current)).await {
             Ok(Ok(())) => *saved = known,
             Ok(Err(error)) => tracing::warn!(%error, "failed to save the node addresses"),
             Err(error) => tracing::warn!(%error, "failed to save the node addresses"),

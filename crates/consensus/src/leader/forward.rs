@@ -265,9 +265,9 @@ pub(crate) fn pack_results(results: &mut Vec<(u64, ProposalResult)>) -> Vec<pb::
     messages
 }
 
-pub(crate) fn result_to_pb(id: u64, fate: ProposalResult) -> pb::ForwardedOutcome {
+pub(crate) fn result_to_pb(id: u64, proposal_result: ProposalResult) -> pb::ForwardedOutcome {
     let not_proposed = |reason: pb::not_proposed::Reason| Wire::NotProposed(pb::NotProposed { reason: reason.into() });
-    let result = match fate {
+    let result = match proposal_result {
         ProposalResult::Applied(outcome) => Wire::Outcome(Bytes::from(codec::encode(&outcome))),
         ProposalResult::NotLeader => not_proposed(pb::not_proposed::Reason::NotLeader),
         ProposalResult::Busy => not_proposed(pb::not_proposed::Reason::Busy),

@@ -57,12 +57,12 @@ impl KnownLeader {
 
     fn set(&self, leader: Option<u64>) {
         self.node_number.send_if_modified(|current| {
-            let (slot, before) = (leader.map(node_number), *current);
-            *current = slot;
-            if before != slot {
-                tracing::info!(leader = slot, before, "leader changed");
+            let (number, before) = (leader.map(node_number), *current);
+            *current = number;
+            if before != number {
+                tracing::info!(leader = number, before, "leader changed");
             }
-            before != slot
+            before != number
         });
         self.raft_id.send_if_modified(|current| std::mem::replace(current, leader) != leader);
     }

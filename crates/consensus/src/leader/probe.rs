@@ -140,15 +140,18 @@ impl Prober {
     fn log_clock_skew(&self, reported: &mut bool) {
         let measurements = self.transport.links.measurements();
         let Some(skew_ms) = measurements.clock_skew_ms else { return };
-        let wrong = measurements.describe_clock_skew();
-        match (&wrong, *reported) {
-            (Some(wrong), false) => {
-                tracing::warn!(skew_ms, "this node's wall clock {wrong}: check time synchronization on all nodes");
+        let skew_description = measurements.describe_clock_skew();
+        match (&skew_description, *reported) {
+            (Some(skew_description), false) => {
+                tracing::warn!(
+                    skew_ms,
+                    "this node's wall clock {skew_description}: check time synchronization on all nodes"
+                );
             }
             (None, true) => tracing::info!(skew_ms, "this node's wall clock agrees with the other nodes again"),
             _ => {}
         }
-        *reported = wrong.is_some();
+        *reported = skew_description.is_some();
     }
 }
 

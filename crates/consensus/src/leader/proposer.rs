@@ -190,18 +190,18 @@ impl Proposer {
     /// Handles a leadership change and returns the current leader id. Entries from an earlier leadership no longer
     /// count as in flight.
     fn sync_leadership(&mut self) -> Option<LeaderStamp> {
-        let leading = self.current_leader_stamp();
-        if leading != self.leader_stamp {
-            let ended = std::mem::replace(&mut self.leader_stamp, leading);
+        let current = self.current_leader_stamp();
+        if current != self.leader_stamp {
+            let ended = std::mem::replace(&mut self.leader_stamp, current);
             self.in_flight = Arc::default();
-            self.published.log_clock.set_leader_term(leading.map(|leader| leader.term));
+            self.published.log_clock.set_leader_term(current.map(|leader| leader.term));
             let mut clock = self.published.log_clock.leader.lock();
             // The clock may already be running for this node's next leadership, which the metrics do not show yet.
-            if leading.is_none() && clock.leader() == ended {
+            if current.is_none() && clock.leader() == ended {
                 clock.stop();
             }
         }
-        leading
+        current
     }
 
     /// Returns whether proposals are not paused, the clock is running for the current leadership, and another entry may

@@ -36,15 +36,16 @@ impl RaftInstance {
                 .await;
             let state_bytes = self.published.state.read().stored_bytes();
             let bytes_max = replay_bytes_max(&self.options.tuning, state_bytes);
-            let Some(excess) = self.log.purge_point_for_size(bytes_max.min(disk_max)) else {
+            let Some(purge_index) = self.log.purge_point_for_size(bytes_max.min(disk_max)) else {
                 self.replace_oversized_snapshot(bytes_max).await;
                 continue;
             };
             // To let a lagging peer catch up, the log may grow to twice its disk limit.
-            if let Some(excess) = self.log.purge_point_for_size(disk_max.saturating_mul(2)) {
-                self.snapshots.transfers.set_retain_from(excess);
+            if let Some(purge_index) = self.log.purge_point_for_size(disk_max.saturating_mul(2)) {
+                self.snapshots.transfers.set_retain_from(purge_index);
             }
-            let covered = |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|last| last.index >= excess);
+            let covered =
+                |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|last| last.index >= purge_index);
             // The triggers fail only if openraft has stopped. The wait fails if the snapshot takes too long, in which
             // case the next iteration retries.
             let is_covered = covered(&self.raft.metrics().borrow_watched());
@@ -52,7 +53,7 @@ impl RaftInstance {
                 let _ = self.raft.trigger().snapshot().await;
             }
             if self.raft.wait(Some(SNAPSHOT_WAIT_TIMEOUT)).metrics(covered, "snapshot before log purge").await.is_ok() {
-                let _ = self.raft.trigger().purge_log(excess).await;
+                let _ = self.raft.trigger().purge_log(purge_index).await;
             }
         }
     }

@@ -231,7 +231,7 @@ impl Peer for PeerService {
         self.record_sender_address(request.metadata());
         let requester = parse_peer_header(request.metadata(), FROM_HEADER).map(|from| from.node);
         let promise = requester.ok().and_then(|requester| self.network.acks.get(requester));
-        let (own, intended) = (self.identity.get(), self.identity.pending_cluster());
+        let (own, pending_cluster) = (self.identity.get(), self.identity.pending_cluster());
         // Call these before borrowing the metrics. Borrowing them twice in one task can deadlock with a waiting writer.
         let role = self.leadership.role();
         let suspends_priorities = self.leadership.suspends_priorities();
@@ -259,7 +259,7 @@ impl Peer for PeerService {
         Ok(Response::new(pb::IdentifyResponse {
             node_id: own.node_id,
             incarnation: own.incarnation,
-            cluster_id: own.cluster.or(intended).map(|cluster| cluster.to_string()),
+            cluster_id: own.cluster.or(pending_cluster).map(|cluster| cluster.to_string()),
             members: members.collect(),
             address: self.client_address.clone(),
             applied: *self.published.applied.borrow(),
@@ -270,7 +270,7 @@ impl Peer for PeerService {
             membership_at: committed.log_id().map(|id| id.index),
             voters: committed.membership().voter_ids().collect(),
             listed: self.transport.address_book.configured(),
-            founds_anew: intended.is_some(),
+            founds_anew: pending_cluster.is_some(),
             awaited,
             replaced,
             encryption: self.transport.encryption().to_owned(),

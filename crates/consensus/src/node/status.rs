@@ -133,8 +133,9 @@ pub(crate) fn advice(members: &[NodeState], access_required: bool, foreign_nodes
 fn clock_skew_advice(members: &[NodeState]) -> Option<String> {
     let describe =
         |node: &NodeState| Some(format!("the clock of node {} {}", node.id, node.measurements.describe_clock_skew()?));
-    let wrong: Vec<String> = members.iter().filter_map(describe).collect();
-    (!wrong.is_empty()).then(|| format!("{}: see \"Clock skew\" in docs/runbook.md", wrong.join(", and ")))
+    let descriptions: Vec<String> = members.iter().filter_map(describe).collect();
+    (!descriptions.is_empty())
+        .then(|| format!("{}: see \"Clock skew\" in docs/runbook.md", descriptions.join(", and ")))
 }
 
 fn suspended_priorities_advice(members: &[NodeState]) -> Option<String> {

@@ -168,7 +168,7 @@ impl RaftInstance {
 
     pub(super) fn encode(
         &self,
-        caller: Option<Principal>,
+        client: Option<Principal>,
         operation: Operation,
         deadline: Instant,
     ) -> Result<Bytes, SubmitError> {
@@ -178,7 +178,7 @@ impl RaftInstance {
             Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Tick => None,
             _ => Some(now.plus_ms(LOG_TIME_STEP_MS_MAX + remaining_ms)),
         };
-        let principal = caller.map(|caller| caller.to_text());
+        let principal = client.map(|client| client.to_text());
         let command = codec::encode_command(&Command { principal, not_after, operation });
         if command.len() > COMMAND_BYTES_MAX {
             return Err(SubmitError::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX });
@@ -217,8 +217,8 @@ impl RaftInstance {
     ) -> Result<SubmitOutcome, SubmitError> {
         let mut known = self.leadership.known_leader();
         loop {
-            let now = *known.borrow_and_update();
-            let leader = match now {
+            let current_leader = *known.borrow_and_update();
+            let leader = match current_leader {
                 Some(leader) => leader,
                 None => Box::pin(self.wait_for_leader(&mut known, deadline)).await?,
             };

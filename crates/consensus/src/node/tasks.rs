@@ -169,8 +169,8 @@ impl RaftInstance {
 
         let instance = Arc::clone(self);
         let snapshot_task = spawn(async move {
-            let wanted = || instance.stop.run_until_cancelled(instance.snapshots.requested.notified());
-            while wanted().await.is_some() {
+            let next_request = || instance.stop.run_until_cancelled(instance.snapshots.requested.notified());
+            while next_request().await.is_some() {
                 // This fails only if openraft has stopped.
                 let _ = instance.raft.trigger().snapshot().await;
             }

@@ -404,11 +404,11 @@ impl NetSnapshot<TypeConfig> for PeerLink {
         let request = self.transport.request(self.target, &self.member, ReceiverStream::new(receiver));
         let install = async {
             let sending = send_chunks(file, header, sender);
-            let (sent, answer) = tokio::join!(sending, client.install_snapshot(request));
-            if answer.as_ref().is_err_and(|status| status.code() == Code::DataLoss) {
+            let (sent, rpc_result) = tokio::join!(sending, client.install_snapshot(request));
+            if rpc_result.as_ref().is_err_and(|status| status.code() == Code::DataLoss) {
                 self.verify_snapshot(path).await;
             }
-            let response = answer.map_err(|status| unreachable_error(&status))?.into_inner();
+            let response = rpc_result.map_err(|status| unreachable_error(&status))?.into_inner();
             sent?;
             failpoint!("peer_snapshot::answer::after", pass);
             let vote = convert::vote_from_pb(response.vote).map_err(network_error)?;

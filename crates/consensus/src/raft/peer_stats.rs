@@ -92,12 +92,12 @@ mod tests {
 
     #[test]
     fn latency_is_merged_across_raft_ids_of_same_node() {
-        let times = PeerStatsMap::default();
+        let stats = PeerStatsMap::default();
         for id in [3, joined_id(3, 1 << 40), 2] {
-            times.for_peer(id).latency.record(Duration::from_millis(1));
+            stats.for_peer(id).latency.record(Duration::from_millis(1));
         }
         let summary: Vec<_> =
-            times.latency_by_node().iter().map(|(node, times)| (*node, times.counts[1], times.sum_seconds)).collect();
+            stats.latency_by_node().iter().map(|(node, stats)| (*node, stats.counts[1], stats.sum_seconds)).collect();
         assert_eq!(summary, [(2, 1, 0.001), (3, 2, 0.002)]);
     }
 }

@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 
-use crate::storage::log::{MarkerStorage, Wal, open_mark, open_wal};
+use crate::storage::log::{MarkerStorage, Wal, open_marker, open_wal};
 
 /// Opens the storage for the log and the checkpoint. All methods block.
 pub trait Backend: Send + Sync + 'static {
@@ -62,7 +62,7 @@ impl Backend for FileBackend {
     }
 
     fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
-        open_mark(path)
+        open_marker(path)
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError> {

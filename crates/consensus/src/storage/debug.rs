@@ -80,7 +80,7 @@ impl PasswordRedactor {
             Operation::ChangeAccess(ChangeAccess::Configured { name, token, .. }) => {
                 self.0.insert(*token, name.clone());
             }
-            Operation::Refound(refound) => refound.access.iter().for_each(|entry| self.add_entry(entry)),
+            Operation::Refound(restore) => restore.access.iter().for_each(|entry| self.add_entry(entry)),
             _ => {}
         }
     }
@@ -169,9 +169,9 @@ impl StoppedNode {
                 let snapshot = SnapshotFile::newest(&dir.snapshots()).map_err(|error| data_error(&error))?;
                 let snapshot =
                     snapshot.ok_or_else(|| DumpError::Data("the log was purged and there is no snapshot".into()))?;
-                let head = snapshot.state_header().map_err(|error| data_error(&error))?;
+                let header = snapshot.state_header().map_err(|error| data_error(&error))?;
                 let level = LevelGuard::new(LEVEL_MAX);
-                level.check_state("snapshot", &snapshot.path, head.level).map_err(|error| data_error(&error))?;
+                level.check_state("snapshot", &snapshot.path, header.level).map_err(|error| data_error(&error))?;
                 snapshot.load().map_err(|error| data_error(&error))?
             }
         };

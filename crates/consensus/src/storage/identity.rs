@@ -52,7 +52,7 @@ pub(crate) struct Identity {
 pub(crate) struct IdentityFile {
     path: PathBuf,
     current: Mutex<Identity>,
-    has_voted: AtomicBool,
+    has_been_voter: AtomicBool,
     /// The cluster that this node is about to bootstrap on its own. While it is set, peers must not treat the node as
     /// new.
     pending_cluster: Mutex<Option<ClusterId>>,
@@ -73,8 +73,8 @@ impl IdentityFile {
                 identity
             }
         };
-        let has_voted = AtomicBool::new(data_dir.join(VOTED_FILE).exists());
-        Ok(Self { path, current: Mutex::new(identity), has_voted, pending_cluster: Mutex::default() })
+        let has_been_voter = AtomicBool::new(data_dir.join(VOTED_FILE).exists());
+        Ok(Self { path, current: Mutex::new(identity), has_been_voter, pending_cluster: Mutex::default() })
     }
 
     /// Reads and validates the identity of a data directory. Returns `None` if the directory is new.
@@ -109,7 +109,12 @@ impl IdentityFile {
     /// Creates an identity without a file or a cluster, which is enough to call `Identify` on other nodes.
     pub(crate) fn detached(node_id: u64) -> Self {
         let current = Mutex::new(Identity { node_id, incarnation: 0, cluster: None });
-        Self { path: PathBuf::new(), current, has_voted: AtomicBool::new(false), pending_cluster: Mutex::default() }
+        Self {
+            path: PathBuf::new(),
+            current,
+            has_been_voter: AtomicBool::new(false),
+            pending_cluster: Mutex::default(),
+        }
     }
 
     pub(crate) fn get(&self) -> Identity {
@@ -118,13 +123,13 @@ impl IdentityFile {
 
     /// Returns whether this directory joined a cluster and has been a voter. If so, it must not join again, regardless
     /// of its log.
-    pub(crate) fn has_voted(&self) -> bool {
-        self.has_voted.load(Ordering::Acquire)
+    pub(crate) fn has_been_voter(&self) -> bool {
+        self.has_been_voter.load(Ordering::Acquire)
     }
 
     /// Records that this directory belongs to a voter.
-    pub(crate) fn record_vote(&self) {
-        if !self.has_voted.swap(true, Ordering::AcqRel)
+    pub(crate) fn mark_as_voter(&self) {
+        if !self.has_been_voter.swap(true, Ordering::AcqRel)
             && let Err(error) = files::write_record(&self.path.with_file_name(VOTED_FILE), MAGIC, VERSION, &[])
         {
             // Not fatal: the log has the same information, unless the node is removed before its next start.
@@ -154,11 +159,11 @@ impl IdentityFile {
         let mut current = self.current.lock();
         if current.cluster.is_none() {
             let node_id = joined_id(node_number(current.node_id), current.incarnation);
-            let renamed = Identity { node_id, incarnation: with_date(current.incarnation, now), ..*current };
+            let updated = Identity { node_id, incarnation: with_date(current.incarnation, now), ..*current };
             let io = |source| RecordError::Io { path: self.path.clone(), source };
             failpoint!("identity::rename::before").map_err(io)?;
-            write(&self.path, &renamed)?;
-            *current = renamed;
+            write(&self.path, &updated)?;
+            *current = updated;
             failpoint!("identity::rename::after").map_err(io)?;
         }
         Ok(())

@@ -141,8 +141,8 @@ impl PeerClocks {
             readings.times(own).len() >= MEDIAN_READINGS_MIN
         };
         match self.estimate_now(EARLIEST_VALID_TIME) {
-            Some(present) if has_median => present,
-            Some(present) => present.min(self.clock.unix()),
+            Some(now) if has_median => now,
+            Some(now) => now.min(self.clock.unix()),
             None => self.clock.unix(),
         }
     }
@@ -177,10 +177,11 @@ impl PeerClocks {
 impl ClockReadings {
     /// Returns the peers with usable readings, and their clocks extrapolated to the time of `own`.
     fn valid(&self, own: ClockReading) -> impl Iterator<Item = (u64, Duration)> {
-        let counts = move |peer: &ClockReading| peer.is_valid && own.received_at <= peer.received_at + READING_AGE_MAX;
+        let is_usable =
+            move |peer: &ClockReading| peer.is_valid && own.received_at <= peer.received_at + READING_AGE_MAX;
         self.peers
             .iter()
-            .filter(move |(_, peer)| counts(peer))
+            .filter(move |(_, peer)| is_usable(peer))
             .map(move |(node, peer)| (*node, peer.at(own.received_at)))
     }
 
@@ -220,9 +221,9 @@ pub(crate) fn unix_ms(clock: &Clock) -> u64 {
 /// Returns the upper median of the ascending `times`, capped at the latest credible one.
 fn estimate(last_known: Duration, times: &[Duration]) -> Option<Duration> {
     // Clocks that were reset to 1970 are certainly wrong, even if they are the majority.
-    let possible = &times[times.partition_point(|time| *time < EARLIEST_VALID_TIME)..];
+    let plausible = &times[times.partition_point(|time| *time < EARLIEST_VALID_TIME)..];
     let latest = latest_credible(last_known, times.to_vec())?;
-    Some(possible.get(possible.len() / 2).map_or(latest, |median| latest.min(*median)))
+    Some(plausible.get(plausible.len() / 2).map_or(latest, |median| latest.min(*median)))
 }
 
 /// Returns the latest clock that is not too far ahead of the next-latest one. Clocks far behind the last known time are

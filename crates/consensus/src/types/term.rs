@@ -86,8 +86,8 @@ mod tests {
     #[test]
     fn election_count_increases_by_one_per_term() {
         let mut term = Term(7);
-        for (elections, present) in [(8, None), (9, Some(NOW)), (10, Some(NOW)), (11, Some(NOW / 2)), (12, None)] {
-            let next = term.next_at(present);
+        for (elections, now) in [(8, None), (9, Some(NOW)), (10, Some(NOW)), (11, Some(NOW / 2)), (12, None)] {
+            let next = term.next_at(now);
             assert!(next > term && next.election_count() == elections, "{term:?} {next:?}");
             term = next;
         }

@@ -51,9 +51,9 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     // The outage must take real time, because the test measures how much of it counts against the lease.
     while clock.monotonic() < partitioned_at + OUTAGE {
         tokio::time::sleep(Duration::from_millis(5)).await;
-        let now = applied_index(&node);
-        if now != last {
-            (silent_since, last) = (clock.monotonic(), now);
+        let index = applied_index(&node);
+        if index != last {
+            (silent_since, last) = (clock.monotonic(), index);
         }
     }
     assert!(silent_since < partitioned_at + OUTAGE / 2, "it went on without the others");

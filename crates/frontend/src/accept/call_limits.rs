@@ -31,7 +31,7 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionInfo {
     address: Option<SocketAddr>,
-    pub(super) encrypted: TlsStatus,
+    pub(super) tls_status: TlsStatus,
     pub(super) slot: Arc<ConnectionSlot>,
     pub(super) open_calls: OpenCallCounter,
     permits: Arc<CallSemaphores>,
@@ -48,14 +48,14 @@ struct CallSemaphores {
 pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
 impl ConnectionInfo {
-    pub(crate) fn new(address: Option<SocketAddr>, encrypted: TlsStatus, slot: Arc<ConnectionSlot>) -> Self {
+    pub(crate) fn new(address: Option<SocketAddr>, tls_status: TlsStatus, slot: Arc<ConnectionSlot>) -> Self {
         let permits = |max| Arc::new(Semaphore::new(max));
         let permits = CallSemaphores {
             waits: permits(WAITS_MAX),
             streams: permits(STREAMS_MAX),
             status_waits: permits(STATUS_WAITS_MAX),
         };
-        Self { address, encrypted, slot, open_calls: OpenCallCounter::default(), permits: Arc::new(permits) }
+        Self { address, tls_status, slot, open_calls: OpenCallCounter::default(), permits: Arc::new(permits) }
     }
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn connection_slot<T>(request: &Request<T>) -> Option<Arc<ConnectionS
 
 /// Returns whether the client has proven that it has the cluster secret.
 pub(crate) fn has_proven_secret<T>(request: &Request<T>) -> bool {
-    request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.encrypted.has_cluster_secret())
+    request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.tls_status.has_cluster_secret())
 }
 
 /// Acquires a permit for a queued acquire or a watch.

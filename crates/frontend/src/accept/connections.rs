@@ -63,7 +63,7 @@ async fn close_gracefully(mut stream: net::Connection, close_permits: Arc<Semaph
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    pub(crate) encrypted: TlsStatus,
+    pub(crate) tls_status: TlsStatus,
     pub(crate) streaming: StreamingFlag,
     pub(super) slot: Arc<ConnectionSlot>,
     pub(super) open_calls: OpenCallCounter,
@@ -160,8 +160,8 @@ impl Acceptor {
 
 impl Connection {
     pub(crate) fn peer(&self, address: SocketAddr) -> Peer {
-        let (encrypted, streaming, slot) = (self.stream.tls_status(), self.streaming.clone(), Arc::clone(&self.slot));
-        Peer { address, encrypted, streaming, slot, open_calls: OpenCallCounter::default() }
+        let (tls_status, streaming, slot) = (self.stream.tls_status(), self.streaming.clone(), Arc::clone(&self.slot));
+        Peer { address, tls_status, streaming, slot, open_calls: OpenCallCounter::default() }
     }
 
     /// Returns the tracker in which the HTTP server records this connection's requests.

@@ -69,7 +69,7 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
     let extensions = request.extensions();
     let (slot, open_calls, has_proven_secret) =
         match (extensions.get::<ConnectionInfo>(), extensions.get::<ConnectInfo<Peer>>()) {
-            (Some(grpc), _) => (&grpc.slot, &grpc.open_calls, grpc.encrypted.has_cluster_secret()),
+            (Some(grpc), _) => (&grpc.slot, &grpc.open_calls, grpc.tls_status.has_cluster_secret()),
             (None, Some(ConnectInfo(peer))) => (&peer.slot, &peer.open_calls, false),
             (None, None) => unreachable!("both servers attach the connection to each request"),
         };

@@ -91,8 +91,8 @@ impl CallHandler {
     async fn classify_rejection(&self, rejection: Rejection, change: &ChangeAccess, time: CallTiming) -> CallError {
         let Rejection::Invalid { field, problem } = rejection else { return rejection.into() };
         let _best_effort = self.read_barrier(time).await;
-        let principal_exists =
-            principal_name_of(change).is_some_and(|name| self.node.state().access_entries().any(|it| it.name == name));
+        let principal_exists = principal_name_of(change)
+            .is_some_and(|name| self.node.state().access_entries().any(|entry| entry.name == name));
         match (field.as_str(), change) {
             ("name", ChangeAccess::Rotate { .. } | ChangeAccess::DropOld { .. } | ChangeAccess::Revoke { .. })
                 if !principal_exists =>

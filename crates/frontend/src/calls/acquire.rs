@@ -73,13 +73,13 @@ pub(crate) struct ValidatedAcquire {
     may_be_busy: bool,
     /// Whether the client lacks permission according to the local state. If so, the guard stays disarmed until the
     /// client is authorized, because a cancel would let an unauthorized client write to the log.
-    may_be_denied: bool,
+    may_be_unauthorized: bool,
 }
 
 impl ValidatedAcquire {
     /// Returns whether the response follows directly from the outcome of one command, with no further steps.
     pub(crate) fn is_single_command(&self) -> bool {
-        self.acquire.wait == WaitMode::Try && !self.may_be_busy && !self.may_be_denied
+        self.acquire.wait == WaitMode::Try && !self.may_be_busy && !self.may_be_unauthorized
     }
 }
 
@@ -115,13 +115,13 @@ impl CallHandler {
                 (generated.id(), generated.lowest_unanswered(), Some(generated))
             }
         };
-        let (acquire, may_be_busy, may_be_denied, level) = {
+        let (acquire, may_be_busy, may_be_unauthorized, level) = {
             let state = self.node.state();
             let limits = state.limits(&namespace);
             let acquire = validate::acquire(message, namespace, request, lowest_unanswered, &limits)?;
             let may_be_busy = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
-            let may_be_denied = client.check_role(&state, Role::Use, &acquire.namespace).is_err();
-            (acquire, may_be_busy, may_be_denied, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
+            let may_be_unauthorized = client.check_role(&state, Role::Use, &acquire.namespace).is_err();
+            (acquire, may_be_busy, may_be_unauthorized, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
         };
         if !matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             // A conversion does not add a grant, so it is exempt from these checks.
@@ -133,8 +133,8 @@ impl CallHandler {
         }
         failpoint!("acquire::submit::before", pass);
         let mut guard = self.cancel_queue.guard(request, acquire.attempt, level, generated);
-        guard.set_armed(!may_be_denied && !survives_aborted_call(&acquire, &guard));
-        Ok(ValidatedAcquire { acquire, guard, may_be_busy, may_be_denied })
+        guard.set_armed(!may_be_unauthorized && !survives_aborted_call(&acquire, &guard));
+        Ok(ValidatedAcquire { acquire, guard, may_be_busy, may_be_unauthorized })
     }
 
     /// Acquires locks. Dropping the future or its result cancels the acquire, as described for
@@ -156,8 +156,8 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> Result<GuardedResponse, CallError> {
-        let ValidatedAcquire { acquire, mut guard, may_be_busy, may_be_denied } = validated;
-        if may_be_denied {
+        let ValidatedAcquire { acquire, mut guard, may_be_busy, may_be_unauthorized } = validated;
+        if may_be_unauthorized {
             let lock = acquire.locks.first().map(|lock| &*lock.name);
             let authorized = Box::pin(self.authorize(&client, Role::Use, &acquire.namespace, time)).await;
             authorized.map_err(|error| error.with_lock(lock))?;

@@ -68,8 +68,8 @@ impl CallHandler {
         clock: Option<LogTime>,
     ) -> Vec<HolderSummary> {
         let state = self.node.state();
-        let passed = elapsed_ms(&state, clock);
-        names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(passed)).collect()
+        let elapsed = elapsed_ms(&state, clock);
+        names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(elapsed)).collect()
     }
 
     /// Makes subsequent reads linearizable, and returns the leader's clock if the leader reported it. Fails if this
@@ -103,12 +103,12 @@ impl CallHandler {
     ) -> Result<CompareOutcome, CallError> {
         self.check_health()?;
         let all_or_nothing = locks.len() > 1;
-        let grants = ReleaseTargets::new(&locks, &self.node.state());
+        let targets = ReleaseTargets::new(&locks, &self.node.state());
         let release = Release { namespace: namespace.to_owned(), locks, all_or_nothing };
         let release = Operation::Release(release);
         let mut submitted = self.node.submit_as(client.principal, release, time.deadline()).await?;
         if matches!(submitted, SubmitOutcome::Ambiguous(_)) {
-            submitted = Box::pin(self.fill_loss_reasons(&grants, Ok(submitted), time)).await?;
+            submitted = Box::pin(self.fill_loss_reasons(&targets, Ok(submitted), time)).await?;
         }
         match resolve_release(submitted)? {
             Outcome::Released(released) => {

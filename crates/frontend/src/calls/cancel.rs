@@ -208,11 +208,11 @@ impl CancelGuard {
         self.armed = false;
         let Some(job) = self.job.take() else { return };
         // Use a separate task, because the client may drop this call at any time.
-        let sent = runtime::spawn(tokio::time::timeout(
+        let task = runtime::spawn(tokio::time::timeout(
             SHUTDOWN_TIMEOUT,
             cancel(node.clone(), job, SHUTDOWN_TIMEOUT, SHUTDOWN_TIMEOUT),
         ));
-        let _result = sent.await;
+        let _result = task.await;
     }
 
     /// Returns whether the node generated the request id, in which case the client cannot retry the request.

@@ -31,7 +31,7 @@ impl CallHandler {
         let mut remaining = found.as_slice();
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
             let (chunk, rest) = remaining.split_at(chunk_size.min(remaining.len()));
-            let (views, passed, revision) = {
+            let (views, elapsed, revision) = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
                 let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
@@ -40,7 +40,7 @@ impl CallHandler {
             };
             // The last waiter may have left since the scan.
             let contended = views.into_iter().filter(|view| view.waiter_count > 0);
-            page.fill(contended.map(|view| convert::lock(view.advanced_by(passed), revision)), !rest.is_empty());
+            page.fill(contended.map(|view| convert::lock(view.advanced_by(elapsed), revision)), !rest.is_empty());
             remaining = rest;
             tokio::task::consume_budget().await;
         }

@@ -24,13 +24,13 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
-        let (view, passed, revision) = {
+        let (view, elapsed, revision) = {
             let state = self.authorized_state(&client, &namespace)?;
             let view = state.lock_truncated(&namespace, &message.name, LISTED_MAX);
             (view, elapsed_ms(&state, clock), applied_index(&state))
         };
         let view = view.unwrap_or_else(|| convert::free_lock(namespace, message.name));
-        let mut lock = [convert::lock(view.advanced_by(passed), revision)];
+        let mut lock = [convert::lock(view.advanced_by(elapsed), revision)];
         self.redact_locks(&client, &mut lock);
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
     }
@@ -55,7 +55,7 @@ impl CallHandler {
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let mut page = Page::new(size);
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
-            let (views, passed, revision) = {
+            let (views, elapsed, revision) = {
                 let state = self.authorized_state(&client, &namespace)?;
                 // Fetch one extra lock to detect whether more follow.
                 let views = state.locks(&namespace, &message.prefix, after.as_deref(), chunk_size + 1);
@@ -64,7 +64,7 @@ impl CallHandler {
             let more = views.len() > chunk_size;
             after = views.iter().take(chunk_size).next_back().map(|view| view.name.clone()).or(after);
             page.fill(
-                views.into_iter().take(chunk_size).map(|view| convert::lock(view.advanced_by(passed), revision)),
+                views.into_iter().take(chunk_size).map(|view| convert::lock(view.advanced_by(elapsed), revision)),
                 more,
             );
             tokio::task::consume_budget().await;

@@ -106,13 +106,13 @@ pub(super) fn redact_lease_ids<'a>(
 
 /// Redacts one holder or waiter. The actor of a hold has the form `CLIENT/ACTOR`. `CLIENT` is replaced with a pseudonym
 /// that is the same in all responses, so a reader can still match the waits of a process with its locks.
-fn redact_holder_or_waiter(state: &StateMachine, caller: &ClientContext, lease: &mut String, actor: &mut String) {
+fn redact_holder_or_waiter(state: &StateMachine, client: &ClientContext, lease: &mut String, actor: &mut String) {
     if let Some((client_id, task)) = actor.rsplit_once('/')
         && !lease.parse().is_ok_and(LeaseId::is_session)
     {
         *actor = format!("{:.PSEUDONYM_DIGITS$}/{task}", TokenHash::from_token(client_id.as_bytes()).to_string());
     }
-    redact_lease_ids(state, caller, std::iter::once(lease));
+    redact_lease_ids(state, client, std::iter::once(lease));
 }
 
 /// Redacts a deadlock cycle. The first step is the client's own request. A session is confined to one namespace, so its

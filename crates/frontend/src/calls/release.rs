@@ -78,7 +78,7 @@ fn ended_without_reason(lock: &ReleaseOutcome) -> bool {
 pub(crate) struct PendingRelease {
     /// Whether the request used the `locks` field.
     has_lock_list: bool,
-    grants: ReleaseTargets,
+    targets: ReleaseTargets,
 }
 
 impl PendingRelease {
@@ -92,7 +92,7 @@ impl PendingRelease {
         submitted: Result<SubmitOutcome, SubmitError>,
     ) -> Result<v1::ReleaseResponse, CallError> {
         match resolve_release(submitted?)? {
-            Outcome::Released(released) if released.len() == self.grants.tokens.as_slice().len() => {
+            Outcome::Released(released) if released.len() == self.targets.tokens.as_slice().len() => {
                 Ok(convert::released(&released, self.has_lock_list))
             }
             Outcome::Refused(rejection) => Err(rejection.into()),
@@ -136,16 +136,16 @@ impl CallHandler {
         let has_lock_list = !message.locks.is_empty();
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let locks = validate::releases(&message)?;
-        let grants = ReleaseTargets::new(&locks, &self.node.state());
+        let targets = ReleaseTargets::new(&locks, &self.node.state());
         // The flag has no effect on a single lock.
         let all_or_nothing = message.all_or_nothing && locks.len() > 1;
-        Ok((Release { namespace, locks, all_or_nothing }, PendingRelease { has_lock_list, grants }))
+        Ok((Release { namespace, locks, all_or_nothing }, PendingRelease { has_lock_list, targets }))
     }
 
     /// Fills in missing loss reasons from this node's recent events.
     pub(super) async fn fill_loss_reasons(
         &self,
-        grants: &ReleaseTargets,
+        targets: &ReleaseTargets,
         submitted: Result<SubmitOutcome, SubmitError>,
         time: CallTiming,
     ) -> Result<SubmitOutcome, SubmitError> {
@@ -155,13 +155,13 @@ impl CallHandler {
         let mut submitted = submitted?;
         // This node may lag behind the leader.
         let is_caught_up = self.read_barrier(time).await.is_ok();
-        let LossReasons { reasons, complete_after } = self.hub.loss_reasons(grants.tokens.as_slice()).await;
+        let LossReasons { reasons, complete_after } = self.hub.loss_reasons(targets.tokens.as_slice()).await;
         let outcome = match &mut submitted {
             SubmitOutcome::Certain(outcome) => outcome,
             // The state would have recorded a release by the earlier attempt.
-            SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) if grants.tracks_releases => outcome,
+            SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) if targets.tracks_releases => outcome,
             // The events cover everything since the first attempt.
-            SubmitOutcome::Ambiguous(outcome) if is_caught_up && complete_after.index <= grants.applied_at_submit => {
+            SubmitOutcome::Ambiguous(outcome) if is_caught_up && complete_after.index <= targets.applied_at_submit => {
                 outcome
             }
             SubmitOutcome::Ambiguous(_) => return Err(SubmitError::OutcomeUnknown),
@@ -184,7 +184,7 @@ impl CallHandler {
         submitted: Result<SubmitOutcome, SubmitError>,
     ) -> Result<v1::ReleaseResponse, CallError> {
         let submitted =
-            self.fill_loss_reasons(&release.grants, submitted, CallTiming::start(None, &self.options)).await;
+            self.fill_loss_reasons(&release.targets, submitted, CallTiming::start(None, &self.options)).await;
         release.into_response(submitted)
     }
 
@@ -199,7 +199,7 @@ impl CallHandler {
         let release = Operation::Release(release);
         let mut submitted = self.node.submit_as(client.principal, release, time.deadline()).await;
         if PendingRelease::lacks_reason(&submitted) {
-            submitted = Box::pin(self.fill_loss_reasons(&pending.grants, submitted, time)).await;
+            submitted = Box::pin(self.fill_loss_reasons(&pending.targets, submitted, time)).await;
         }
         pending.into_response(submitted)
     }
@@ -216,10 +216,10 @@ impl CallHandler {
         validate::lock_name("name", &message.name)?;
         let token = validate::token("token", message.token)?;
         validate::reason(&message.reason, &limits)?;
-        let grants = ReleaseTargets::new(&[HeldLock { name: message.name.clone(), token }], &self.node.state());
+        let targets = ReleaseTargets::new(&[HeldLock { name: message.name.clone(), token }], &self.node.state());
         let force = ForceRelease { namespace, name: message.name, token, reason: message.reason };
         let audit = self.begin_audit(client, AuditAction::ForceRelease(force.clone()));
-        let ended = self.submit_force_release(force, &grants, time, client).await;
+        let ended = self.submit_force_release(force, &targets, time, client).await;
         audit.finish(&ended, |ended| if ended.released { "done" } else { "not_held" });
         ended
     }
@@ -227,12 +227,12 @@ impl CallHandler {
     async fn submit_force_release(
         &self,
         force: ForceRelease,
-        grants: &ReleaseTargets,
+        targets: &ReleaseTargets,
         time: CallTiming,
         client: ClientContext,
     ) -> Result<v1::ForceReleaseResponse, CallError> {
         let submitted = self.node.submit_as(client.principal, Operation::ForceRelease(force), time.deadline()).await;
-        let submitted = Box::pin(self.fill_loss_reasons(grants, submitted, time)).await?;
+        let submitted = Box::pin(self.fill_loss_reasons(targets, submitted, time)).await?;
         match resolve_release(submitted)? {
             Outcome::ForceReleased(released) => Ok(convert::force_released(released)),
             Outcome::Refused(rejection) => Err(rejection.into()),

@@ -80,13 +80,13 @@ impl CallHandler {
         let mut page = Page::new(size);
         while let Some(chunk_size) = page.next_chunk_size(SESSIONS_PER_CHUNK) {
             // Fetch one extra session to detect whether more follow.
-            let (views, passed) = {
+            let (views, elapsed) = {
                 let state = self.authorized_state(&client, &namespace)?;
                 (state.sessions(&namespace, after, chunk_size + 1), elapsed_ms(&state, clock))
             };
             let more = views.len() > chunk_size;
             after = views.iter().take(chunk_size).next_back().map(|view| view.session).or(after);
-            page.fill(views.into_iter().take(chunk_size).map(|view| convert::session(view.advanced_by(passed))), more);
+            page.fill(views.into_iter().take(chunk_size).map(|view| convert::session(view.advanced_by(elapsed))), more);
             tokio::task::consume_budget().await;
         }
         let (mut sessions, more) = page.into_parts();

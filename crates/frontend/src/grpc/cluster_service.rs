@@ -43,8 +43,8 @@ impl ClusterService for ClusterHandler {
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
         let time = CallTiming::from_metadata(request.metadata(), self.calls.options());
-        let caller = authenticate(Api::Grpc, &request, &self.calls);
-        let saved = self.calls.backup(time, caller).await.inspect_err(|error| caller.audit_if_denied(error, "backup"));
-        saved.map(Response::new).map_err(|error| status::to_status(&error))
+        let client = authenticate(Api::Grpc, &request, &self.calls);
+        let result = self.calls.backup(time, client).await.inspect_err(|error| client.audit_if_denied(error, "backup"));
+        result.map(Response::new).map_err(|error| status::to_status(&error))
     }
 }

@@ -19,13 +19,13 @@ impl HoldService for HoldHandler {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::HoldResponse>, Status> {
         let may_wait = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
         let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
-        let (call, time, caller, message) = begin(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
+        let (call, time, client, message) = begin(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
         // Held until the call completes or is canceled.
         let _permit = match permit {
             Ok(permit) => permit,
-            Err(error) => return finish(call, &caller, Err(error)),
+            Err(error) => return finish(call, &client, Err(error)),
         };
-        finish(call, &caller, self.calls.hold(message, time, caller).await)
+        finish(call, &client, self.calls.hold(message, time, client).await)
     }
 
     counted_handlers! {

@@ -31,8 +31,8 @@ impl LockService for LockHandler {
         request: Request<Streaming<v1::ConnectRequest>>,
     ) -> Result<Response<Self::ConnectStream>, Status> {
         let permit = call_limits::acquire_stream_permit(&request).map_err(|error| status::to_status(&error))?;
-        let caller = authenticate(Api::Connect, &request, &self.calls);
-        let share = self.calls.quotas.streams.try_acquire(self.calls.quota_class(caller.principal));
+        let client = authenticate(Api::Connect, &request, &self.calls);
+        let share = self.calls.quotas.streams.try_acquire(self.calls.quota_class(client.principal));
         let share = share.map_err(|error| status::to_status(&error))?;
         let (calls, slot) = (Arc::clone(&self.calls), call_limits::connection_slot(&request));
         // The admission gate saw only the call itself, so the operations of an unauthenticated stream are throttled
@@ -40,16 +40,16 @@ impl LockService for LockHandler {
         let requests = Box::pin(request.into_inner().then(move |message| {
             let _held = &share;
             let operations = message.as_ref().map_or(0, |message| message.operations.len().max(1));
-            let quota_class = calls.quota_class(caller.principal);
-            let queued = slot.as_ref().and_then(|slot| gate::admit(&calls, slot, quota_class, operations));
+            let quota_class = calls.quota_class(client.principal);
+            let reservation = slot.as_ref().and_then(|slot| gate::admit(&calls, slot, quota_class, operations));
             async move {
-                if let Some(queued) = queued {
-                    queued.wait().await;
+                if let Some(reservation) = reservation {
+                    reservation.wait().await;
                 }
                 message
             }
         }));
-        let responses = connect::serve_stream(Arc::clone(&self.calls), requests, caller, permit, self.stop.clone());
+        let responses = connect::serve_stream(Arc::clone(&self.calls), requests, client, permit, self.stop.clone());
         let mut response = Response::new(responses);
         // Lets a client detect that it has connected to a foreign cluster.
         if let Some(cluster) = self.calls.node().state().cluster().and_then(|cluster| cluster.to_string().parse().ok())
@@ -63,18 +63,18 @@ impl LockService for LockHandler {
         let name = calls::acquire_call_label(request.get_ref());
         let permit =
             if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
-        let (call, time, caller, message) = begin(&self.calls, name, request);
+        let (call, time, client, message) = begin(&self.calls, name, request);
         // Held until the call completes or is canceled.
         let _permit = match permit {
             Ok(permit) => permit,
-            Err(error) => return finish(call, &caller, Err(error)),
+            Err(error) => return finish(call, &client, Err(error)),
         };
-        match self.calls.acquire(message, time, caller).await {
+        match self.calls.acquire(message, time, client).await {
             Ok(acquired) => {
                 call.finish_with_label(acquired.result_label());
                 Ok(Response::new(acquired.into_response()))
             }
-            Err(error) => finish(call, &caller, Err(error)),
+            Err(error) => finish(call, &client, Err(error)),
         }
     }
 
@@ -96,12 +96,12 @@ impl LockService for LockHandler {
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let permit = call_limits::acquire_wait_permit(&request);
-        let (call, time, caller, message) = begin(&self.calls, "watch", request);
+        let (call, time, client, message) = begin(&self.calls, "watch", request);
         let permit = match permit {
             Ok(permit) => permit,
-            Err(error) => return finish(call, &caller, Err(error)),
+            Err(error) => return finish(call, &client, Err(error)),
         };
-        let watcher = finish(call, &caller, self.calls.watch(message, time, caller).await)?.into_inner();
+        let watcher = finish(call, &client, self.calls.watch(message, time, client).await)?.into_inner();
         // The watch advances only as fast as the client reads, and ends at its first error.
         let messages = futures_util::stream::unfold(Some((watcher, permit)), |state| async {
             let (mut watcher, permit) = state?;

@@ -33,19 +33,19 @@ pub(super) fn begin<T>(
     name: &'static str,
     request: Request<T>,
 ) -> (CallTimer, CallTiming, ClientContext, T) {
-    let caller = authenticate(Api::Grpc, &request, calls);
-    caller.count_if_anonymous();
+    let client = authenticate(Api::Grpc, &request, calls);
+    client.count_if_anonymous();
     let time = CallTiming::from_metadata(request.metadata(), calls.options());
-    (CallTimer::start(Api::Grpc, name), time, caller, request.into_inner())
+    (CallTimer::start(Api::Grpc, name), time, client, request.into_inner())
 }
 
 /// Records the result of a call and converts it to a gRPC response.
 pub(super) fn finish<T>(
     call: CallTimer,
-    caller: &ClientContext,
+    client: &ClientContext,
     result: Result<T, CallError>,
 ) -> Result<Response<T>, Status> {
-    call.finish(caller, &result);
+    call.finish(client, &result);
     result.map(Response::new).map_err(|error| status::to_status(&error))
 }
 

@@ -41,12 +41,12 @@ struct RouterState {
     health: NodeHealth,
     node: Node,
     security: Option<Security>,
-    open_in_plaintext: bool,
+    is_plaintext_exposed: bool,
 }
 
 /// Builds the routes `/livez`, `/readyz`, `/version` and `/metrics`.
 pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) -> Router {
-    let (security, open_in_plaintext) = (options.security.clone(), options.is_plaintext_exposed);
+    let (security, is_plaintext_exposed) = (options.security.clone(), options.is_plaintext_exposed);
     Router::new()
         // `get` also handles HEAD. HAProxy's health check uses OPTIONS by default.
         .route("/livez", get(livez).options(livez))
@@ -55,7 +55,7 @@ pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) 
         .route("/metrics", get(serve_metrics))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT))
-        .with_state(RouterState { health, node, security, open_in_plaintext })
+        .with_state(RouterState { health, node, security, is_plaintext_exposed })
 }
 
 async fn livez() -> &'static str {
@@ -76,7 +76,7 @@ async fn serve_metrics(State(state): State<RouterState>) -> impl IntoResponse {
     let ready = state.health.readiness() == Readiness::Ready;
     let text = node_metrics::render(&state.node, ready).await
         + &limit_use::render(&state.node).await
-        + &node_metrics::render_encryption(state.security.as_ref(), state.open_in_plaintext)
+        + &node_metrics::render_encryption(state.security.as_ref(), state.is_plaintext_exposed)
         + &node_metrics::render_access();
     ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }

@@ -14,11 +14,11 @@ use super::{ANONYMOUS_CALLS, DENIED_CALLS};
 
 /// Renders the node's metrics, followed by those recorded while serving clients.
 pub(crate) async fn render(node: &Node, ready: bool) -> String {
-    let mut page = MetricsText::default();
-    page.write_all(&node.metrics().await, ready);
+    let mut output = MetricsText::default();
+    output.write_all(&node.metrics().await, ready);
     let help = "Age of the oldest waiting request";
-    page.gauge("leasehold_longest_wait_seconds", help, longest_wait(node).await.as_secs_f64());
-    page.0 + &super::render()
+    output.gauge("leasehold_longest_wait_seconds", help, longest_wait(node).await.as_secs_f64());
+    output.0 + &super::render()
 }
 
 async fn longest_wait(node: &Node) -> Duration {
@@ -33,28 +33,32 @@ async fn longest_wait(node: &Node) -> Duration {
 
 /// Renders the metrics that track a cluster's migration to TLS.
 pub(crate) fn render_encryption(security: Option<&Security>, is_exposed: bool) -> String {
-    let mut page = MetricsText::default();
+    let mut output = MetricsText::default();
     let help = "Plaintext connections to a node that has TLS enabled, by API";
     let counts = security.iter().flat_map(|security| security.plaintext_connections());
-    page.counter_by_api("leasehold_plaintext_connections_total", help, counts);
+    output.counter_by_api("leasehold_plaintext_connections_total", help, counts);
     let help = "1 if other machines can connect without TLS and the settings do not explicitly allow it";
-    page.gauge("leasehold_plaintext_exposed", help, u8::from(is_exposed));
-    page.gauge("leasehold_open_in_plaintext", "Legacy alias for leasehold_plaintext_exposed", u8::from(is_exposed));
+    output.gauge("leasehold_plaintext_exposed", help, u8::from(is_exposed));
+    output.gauge("leasehold_open_in_plaintext", "Legacy alias for leasehold_plaintext_exposed", u8::from(is_exposed));
     let expires_in = security.and_then(|security| security.tls.expires_in()).map(|expires_in| expires_in.as_secs());
-    page.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate expires", expires_in);
-    page.0
+    output.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate expires", expires_in);
+    output.0
 }
 
 /// Renders the counts of anonymous and denied calls, which show whether requiring tokens would lock out clients, or
 /// already does.
 pub(crate) fn render_access() -> String {
-    let mut page = MetricsText::default();
+    let mut output = MetricsText::default();
     let (anonymous, help) = (ANONYMOUS_CALLS.counts().collect::<Vec<_>>(), "Calls without a token or password, by API");
-    page.counter_by_api("leasehold_anonymous_calls_total", help, anonymous.clone());
-    page.counter_by_api("leasehold_unnamed_calls_total", "Legacy alias for leasehold_anonymous_calls_total", anonymous);
+    output.counter_by_api("leasehold_anonymous_calls_total", help, anonymous.clone());
+    output.counter_by_api(
+        "leasehold_unnamed_calls_total",
+        "Legacy alias for leasehold_anonymous_calls_total",
+        anonymous,
+    );
     let help = "Calls rejected for insufficient permissions, by API";
-    page.counter_by_api("leasehold_denied_total", help, DENIED_CALLS.counts());
-    page.0
+    output.counter_by_api("leasehold_denied_total", help, DENIED_CALLS.counts());
+    output.0
 }
 
 /// Builds output in the Prometheus text format.
@@ -99,7 +103,7 @@ impl MetricsText {
         let help = "Time from proposing a log entry to applying it, measured on the leader";
         self.histogram("leasehold_commit_seconds", help, [(String::new(), &node.commit_latency)]);
         let help = "Heartbeat round-trip time to a peer, measured on the leader";
-        let peers = node.heartbeat_latency.iter().map(|(id, times)| (format!("peer=\"{id}\""), times));
+        let peers = node.heartbeat_latency.iter().map(|(id, snapshot)| (format!("peer=\"{id}\""), snapshot));
         self.histogram("leasehold_peer_seconds", help, peers);
         let help = "State hash comparisons between this node and other members";
         self.counter("leasehold_states_compared_total", help, node.divergence_stats.comparison_count);
@@ -188,15 +192,15 @@ impl MetricsText {
         series: impl IntoIterator<Item = (String, &'a HistogramSnapshot)>,
     ) {
         self.write_header(name, "histogram", help);
-        for (label, times) in series {
+        for (label, snapshot) in series {
             let (comma, braces) = if label.is_empty() { ("", String::new()) } else { (",", format!("{{{label}}}")) };
-            let bounds = times.bounds.iter().map(ToString::to_string).chain(["+Inf".to_owned()]);
+            let bounds = snapshot.bounds.iter().map(ToString::to_string).chain(["+Inf".to_owned()]);
             let mut count = 0;
-            for (bound, bucket_count) in bounds.zip(&times.counts) {
+            for (bound, bucket_count) in bounds.zip(&snapshot.counts) {
                 count += bucket_count;
                 self.write_sample(&format!("{name}_bucket"), &format!("{{{label}{comma}le=\"{bound}\"}}"), count);
             }
-            self.write_sample(&format!("{name}_sum"), &braces, times.sum_seconds);
+            self.write_sample(&format!("{name}_sum"), &braces, snapshot.sum_seconds);
             self.write_sample(&format!("{name}_count"), &braces, count);
         }
     }
@@ -225,19 +229,19 @@ mod tests {
 
     #[test]
     fn histogram_buckets_are_cumulative_and_labeled() {
-        let times = HistogramSnapshot { bounds: vec![0.0005, 1.0], counts: vec![2, 0, 3], sum_seconds: 7.5 };
-        let mut page = MetricsText::default();
-        page.histogram("x_seconds", "Help", [("peer=\"2\"".to_owned(), &times)]);
-        page.histogram("y_seconds", "Help", [(String::new(), &times)]);
+        let snapshot = HistogramSnapshot { bounds: vec![0.0005, 1.0], counts: vec![2, 0, 3], sum_seconds: 7.5 };
+        let mut output = MetricsText::default();
+        output.histogram("x_seconds", "Help", [("peer=\"2\"".to_owned(), &snapshot)]);
+        output.histogram("y_seconds", "Help", [(String::new(), &snapshot)]);
         let expected = "# HELP x_seconds Help\n# TYPE x_seconds histogram\n\
                         x_seconds_bucket{peer=\"2\",le=\"0.0005\"} 2\nx_seconds_bucket{peer=\"2\",le=\"1\"} 2\n\
                         x_seconds_bucket{peer=\"2\",le=\"+Inf\"} 5\nx_seconds_sum{peer=\"2\"} 7.5\n\
                         x_seconds_count{peer=\"2\"} 5\n";
-        assert!(page.0.starts_with(expected), "{}", page.0);
+        assert!(output.0.starts_with(expected), "{}", output.0);
         assert!(
-            page.0.ends_with("y_seconds_bucket{le=\"+Inf\"} 5\ny_seconds_sum 7.5\ny_seconds_count 5\n"),
+            output.0.ends_with("y_seconds_bucket{le=\"+Inf\"} 5\ny_seconds_sum 7.5\ny_seconds_count 5\n"),
             "{}",
-            page.0
+            output.0
         );
     }
 }

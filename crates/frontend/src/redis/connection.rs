@@ -191,9 +191,9 @@ impl RedisConnection {
         let fail_fast_after = deadline_after(FAIL_FAST_THRESHOLD);
         let response = self.wait_with_timed_flush(pin!(client.handle_request(&server, request))).await?;
         client.is_failing_fast = should_fail_fast(client.is_failing_fast, &response, fail_fast_after);
-        let last = response.closes_connection;
+        let closes_connection = response.closes_connection;
         self.buffer_reply(client, response).await?;
-        Ok(last)
+        Ok(closes_connection)
     }
 
     /// Handles `first` and the following commands that can run concurrently with it. Returns the decode result that
@@ -305,11 +305,11 @@ impl RedisConnection {
             self.unmetered_bytes = 0;
         } else if self.unmetered_bytes > read_throttle::UNTHROTTLED_BYTES {
             // Throttle by bytes too. Empty lines are not requests, so they would otherwise escape throttling.
-            let queued = self
+            let reservation = self
                 .server
                 .calls()
                 .reserve_unauthenticated(std::mem::take(&mut self.unmetered_bytes) / read_throttle::BYTES_PER_REQUEST);
-            self.stop.run_until_cancelled(queued.wait()).await;
+            self.stop.run_until_cancelled(reservation.wait()).await;
         }
         self.input.reserve(READ_BUFFER_BYTES);
         let before = self.input.len();

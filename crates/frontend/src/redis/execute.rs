@@ -308,7 +308,7 @@ impl LockSnapshot {
     /// Returns the holder of a key that an effect modifies.
     fn holder(&self, key: usize) -> Result<&leasehold_state_machine::ExclusiveHolder, CommandError> {
         match self.holders.get(key) {
-            Some(HolderSummary::Exclusive(holding)) => Ok(holding),
+            Some(HolderSummary::Exclusive(holder)) => Ok(holder),
             // Reachable only through a bug in the evaluator. The command had no effect, so return an error.
             _ => Err(CommandError::rejected(
                 "internal",
@@ -339,9 +339,9 @@ impl Execution<'_> {
             Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
             effect => effect?,
         };
-        let allowed = match policy::enforce_owner_check(&effect, self.server.options()) {
+        let waived = match policy::enforce_owner_check(&effect, self.server.options()) {
             Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
-            allowed => allowed?,
+            waived => waived?,
         };
         let outcome = match &*effect {
             Effect::None => EffectOutcome::Done(None),
@@ -355,7 +355,7 @@ impl Execution<'_> {
             Effect::Release { keys, .. } => self.release(locks, keys).await?,
         };
         if matches!(outcome, EffectOutcome::Done(_)) {
-            for (waiver, keys) in without_ttl.into_iter().chain(allowed) {
+            for (waiver, keys) in without_ttl.into_iter().chain(waived) {
                 for key in keys {
                     let holder = locks.holder(*key)?;
                     policy::audit(waiver, self.context, &self.names[*key], holder.token.0, &holder.owner);
@@ -376,7 +376,7 @@ impl Execution<'_> {
             return Ok((Cow::Borrowed(effect), None));
         };
         let limits = self.server.calls().limits(&self.context.account.namespace);
-        let (ttl_ms, allowed) = policy::resolve_ttl(None, self.server.options(), &limits)?;
+        let (ttl_ms, waived) = policy::resolve_ttl(None, self.server.options(), &limits)?;
         let mut shortened = Vec::new();
         for key in unchecked_keys {
             if locks.holder(*key)?.left_ms > ttl_ms {
@@ -384,7 +384,7 @@ impl Execution<'_> {
             }
         }
         let effect = Effect::Extend { keys: keys.clone(), ttl_ms, unchecked_keys: shortened };
-        Ok((Cow::Owned(effect), allowed.map(|allowed| (allowed, keys.as_slice()))))
+        Ok((Cow::Owned(effect), waived.map(|waived| (waived, keys.as_slice()))))
     }
 
     async fn acquire(
@@ -397,7 +397,7 @@ impl Execution<'_> {
         let namespace = &self.context.account.namespace;
         let calls = self.server.calls();
         let limits = calls.limits(namespace);
-        let (ttl_ms, allowed) = match policy::resolve_ttl(ttl_ms, self.server.options(), &limits) {
+        let (ttl_ms, waived) = match policy::resolve_ttl(ttl_ms, self.server.options(), &limits) {
             Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
             ttl => ttl?,
         };
@@ -417,7 +417,7 @@ impl Execution<'_> {
         let (response, guard) = calls.acquire(request, self.time, self.context.identity).await?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(granted)) => {
-                self.audit_grants(allowed, &granted, owner);
+                self.audit_grants(waived, &granted, owner);
                 Ok(EffectOutcome::Done(guard))
             }
             Some(AcquireResult::Held(held)) if held.holders.is_empty() && held.delay_left_ms == 0 => {
@@ -430,10 +430,10 @@ impl Execution<'_> {
         }
     }
 
-    fn audit_grants(&self, allowed: Option<PolicyWaiver>, granted: &v1::Granted, owner: &str) {
-        if let Some(allowed) = allowed {
+    fn audit_grants(&self, waived: Option<PolicyWaiver>, granted: &v1::Granted, owner: &str) {
+        if let Some(waived) = waived {
             for grant in &granted.grants {
-                policy::audit(allowed, self.context, &grant.name, grant.token, owner);
+                policy::audit(waived, self.context, &grant.name, grant.token, owner);
             }
         }
     }

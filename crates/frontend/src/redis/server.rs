@@ -144,12 +144,12 @@ impl RedisServer {
 
     /// Waits until an expensive script may run. Fails immediately if that would be after the call's deadline.
     pub(super) async fn throttle_expensive_script(&self, time: CallTiming) -> Result<(), CallError> {
-        let queued = self.expensive_script_limiter.reserve(Duration::from_secs(1) / EXPENSIVE_SCRIPTS_PER_SECOND);
-        if queued.ready_at > time.deadline() {
+        let reservation = self.expensive_script_limiter.reserve(Duration::from_secs(1) / EXPENSIVE_SCRIPTS_PER_SECOND);
+        if reservation.ready_at > time.deadline() {
             let max = EXPENSIVE_SCRIPTS_PER_SECOND as usize;
             return Err(CallError::LimitReached { limit: "expensive_scripts_max", max });
         }
-        queued.wait().await;
+        reservation.wait().await;
         Ok(())
     }
 

@@ -69,13 +69,13 @@ impl Subscriptions {
     pub(super) async fn ensure_watch(
         &mut self,
         server: &RedisServer,
-        caller: ClientContext,
+        client: ClientContext,
         namespace: &str,
         time: CallTiming,
     ) -> Result<(), CommandError> {
         if self.watcher.is_none() {
             let request = WatchRequest { namespace: namespace.to_owned(), ..Default::default() };
-            self.watcher = Some(server.calls().watch(request, time, caller).await?);
+            self.watcher = Some(server.calls().watch(request, time, client).await?);
         }
         Ok(())
     }

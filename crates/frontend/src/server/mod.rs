@@ -204,8 +204,8 @@ impl Frontend {
         runtime::spawn(grpc::report_health(health_reporter.clone(), health.clone()));
         let (leaderless_waits, leaderless_hub) = (Arc::clone(&waits), Arc::clone(&hub));
         let leaderless_subscribers = Arc::clone(&hold_subscribers);
-        let leader_contact = Arc::<redis::ClusterContact>::default();
-        let leaderless_contact = Arc::clone(&leader_contact);
+        let cluster_contact = Arc::<redis::ClusterContact>::default();
+        let leaderless_contact = Arc::clone(&cluster_contact);
         let on_contact_change = move |has_contact| {
             leaderless_contact.set_connected(has_contact);
             if !has_contact {
@@ -234,7 +234,7 @@ impl Frontend {
 
         let redis = async {
             if let Some(listener) = listeners.redis {
-                redis::serve(listener, Arc::clone(&calls), leader_contact, stop.clone(), abort.clone()).await;
+                redis::serve(listener, Arc::clone(&calls), cluster_contact, stop.clone(), abort.clone()).await;
             }
             Ok(())
         };

@@ -19,7 +19,7 @@ pub(super) fn with_tls_check(security: Option<&Security>, router: Router) -> Rou
 }
 
 async fn require_tls(request: Request, next: Next) -> Response {
-    if request.extensions().get::<ConnectInfo<Peer>>().is_some_and(|ConnectInfo(peer)| peer.encrypted.is_encrypted()) {
+    if request.extensions().get::<ConnectInfo<Peer>>().is_some_and(|ConnectInfo(peer)| peer.tls_status.is_encrypted()) {
         return next.run(request).await;
     }
     let message = "refused: this port accepts only TLS: use https:// and the cluster's CA certificate";

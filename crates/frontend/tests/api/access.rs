@@ -2,7 +2,7 @@
 
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_state_machine::{ChangeAccess, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -161,7 +161,7 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
     assert_eq!(code_and_reason(tried), expected_error(Code::PermissionDenied, "ACCESS_DENIED"), "it may only look");
     server.grant_access("second", "lht_second", Role::Use, &["*"]).await;
     match client_with_token(&server, "lht_second").acquire(acquire("new", None)).await.unwrap().into_inner().result {
-        Some(Acquired::Held(held)) => assert_eq!((held.holders.len(), held.holders[0].lease.as_str()), (1, "")),
+        Some(AcquireResult::Held(held)) => assert_eq!((held.holders.len(), held.holders[0].lease.as_str()), (1, "")),
         other => panic!("it is held: {other:?}"),
     }
 }

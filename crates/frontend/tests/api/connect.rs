@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
@@ -14,15 +14,15 @@ use crate::health::http_get;
 use crate::server::{Server, acquire, eventually, expect_granted, release, renewal, request_id, with_timeout};
 use crate::stream::ConnectStream;
 
-fn get_operation(name: &str) -> Asked {
-    Asked::Get(v1::GetRequest { name: name.into(), ..Default::default() })
+fn get_operation(name: &str) -> OperationKind {
+    OperationKind::Get(v1::GetRequest { name: name.into(), ..Default::default() })
 }
 
 #[tokio::test]
 async fn every_operation_in_batch_gets_response() {
     let server = Server::start().await;
     let mut stream = ConnectStream::open(&server).await;
-    let operations = (1..=500).map(|i| (i, Asked::Acquire(acquire(&format!("lock-{i}"), None)))).collect();
+    let operations = (1..=500).map(|i| (i, OperationKind::Acquire(acquire(&format!("lock-{i}"), None)))).collect();
     stream.send(operations).await;
     for i in 1..=500 {
         let Body::Acquire(response) = stream.response(i).await else { panic!("not an acquire") };
@@ -36,15 +36,15 @@ async fn stream_supports_renew_list_get_release_and_close() {
     let mut stream = ConnectStream::open(&server).await;
     let (grant, lease) = server.hold("a").await;
     let leases = vec![v1::RenewLease { lease: lease.clone(), ttl_ms: 0, exact_for_token: 0 }];
-    stream.send(vec![(1, Asked::Renew(renewal(leases)))]).await;
+    stream.send(vec![(1, OperationKind::Renew(renewal(leases)))]).await;
     assert!(matches!(stream.response(1).await, Body::Renew(renewed) if renewed.leases[0].alive));
-    stream.send(vec![(2, Asked::List(v1::ListRequest::default())), (3, get_operation("a"))]).await;
+    stream.send(vec![(2, OperationKind::List(v1::ListRequest::default())), (3, get_operation("a"))]).await;
     assert!(matches!(stream.response(2).await, Body::List(list) if list.locks.len() == 1));
     assert!(matches!(stream.response(3).await, Body::Get(got) if got.lock.as_ref().unwrap().holders.len() == 1));
     let request = release("a", grant.token);
-    stream.send(vec![(4, Asked::Release(request))]).await;
+    stream.send(vec![(4, OperationKind::Release(request))]).await;
     assert!(matches!(stream.response(4).await, Body::Release(released) if released.released));
-    stream.send(vec![(5, Asked::CloseLease(v1::CloseLeaseRequest { lease }))]).await;
+    stream.send(vec![(5, OperationKind::CloseLease(v1::CloseLeaseRequest { lease }))]).await;
     assert!(matches!(stream.response(5).await, Body::CloseLease(closed) if !closed.closed));
 }
 
@@ -53,10 +53,10 @@ async fn invalid_operation_does_not_affect_others() {
     let server = Server::start().await;
     server.hold("held").await;
     let mut stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::Acquire(acquire("held", Some(30_000))))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(acquire("held", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("held") == 1).await;
 
-    stream.send(vec![(2, Asked::Acquire(acquire("", None))), (3, get_operation("x"))]).await;
+    stream.send(vec![(2, OperationKind::Acquire(acquire("", None))), (3, get_operation("x"))]).await;
     let error = stream.error(2).await;
     assert_eq!((error.code, error.field.as_str()), (Code::InvalidArgument.into(), "locks[0].name"));
     assert!(matches!(stream.response(3).await, Body::Get(_)));
@@ -75,17 +75,17 @@ async fn waits_do_not_block_later_operations() {
     let (grant, _) = server.hold("a").await;
     let mut stream = ConnectStream::open(&server).await;
     let waiting = v1::AcquireRequest { request_id: request_id(1), attempt: 1, ..acquire("a", Some(30_000)) };
-    let others = (2..=9).map(|i| (i, Asked::Acquire(acquire("a", Some(30_000)))));
-    stream.send(std::iter::once((1, Asked::Acquire(waiting.clone()))).chain(others).collect()).await;
+    let others = (2..=9).map(|i| (i, OperationKind::Acquire(acquire("a", Some(30_000)))));
+    stream.send(std::iter::once((1, OperationKind::Acquire(waiting.clone()))).chain(others).collect()).await;
     let rejected = stream.error(9).await;
     assert_eq!((rejected.code, rejected.field.as_str()), (Code::ResourceExhausted.into(), "stream_waits_max"));
     eventually("queued", || server.queue_length("a") == 8).await;
     // A waiting request can be retried even at the limit.
     let again = v1::AcquireRequest { attempt: 2, ..waiting };
-    stream.send(vec![(10, Asked::Acquire(again))]).await;
+    stream.send(vec![(10, OperationKind::Acquire(again))]).await;
     assert_eq!(stream.error(1).await.reason, "SUPERSEDED");
     let request = release("a", grant.token);
-    stream.send(vec![(20, Asked::Release(request))]).await;
+    stream.send(vec![(20, OperationKind::Release(request))]).await;
     assert!(matches!(stream.response(20).await, Body::Release(released) if released.released));
     eventually("one granted", || server.queue_length("a") == 7).await;
 }
@@ -110,7 +110,8 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     const READS: u64 = 400;
     let server = Server::start_with(options).await;
     let mut stream = ConnectStream::open(&server).await;
-    let locks: Vec<_> = (1..=100).map(|i| Asked::Acquire(acquire(&format!("{i}{}", "n".repeat(400)), None))).collect();
+    let locks: Vec<_> =
+        (1..=100).map(|i| OperationKind::Acquire(acquire(&format!("{i}{}", "n".repeat(400)), None))).collect();
     stream.send((1..).zip(locks).collect()).await;
     for i in 1..=100 {
         assert!(matches!(stream.response(i).await, Body::Acquire(_)));
@@ -118,7 +119,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     let lists = r#"{door="connect",call="list","#;
     let before = count_calls(&server, lists).await;
     // Each response is about 50 KB, and the connection buffers only a few MB.
-    stream.send((1..=READS).map(|i| (i, Asked::List(v1::ListRequest::default()))).collect()).await;
+    stream.send((1..=READS).map(|i| (i, OperationKind::List(v1::ListRequest::default()))).collect()).await;
     let all_done = async {
         // The counter is process-wide, so other tests may add to it.
         while count_calls(&server, lists).await < before + READS {
@@ -127,7 +128,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     };
     with_timeout(all_done).await;
     let mut reader = ConnectStream::open(&server).await;
-    reader.send(vec![(1, Asked::List(v1::ListRequest::default()))]).await;
+    reader.send(vec![(1, OperationKind::List(v1::ListRequest::default()))]).await;
     assert!(matches!(reader.response(1).await, Body::List(_)), "who reads does not pay for who does not");
     let (mut read, mut rejected) = (0, 0);
     for i in 1..=READS {
@@ -138,7 +139,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
         }
     }
     assert!(read > 20 && rejected > 0 && read + rejected == 400, "{read} read, {rejected} refused");
-    stream.send(vec![(1, Asked::List(v1::ListRequest::default()))]).await;
+    stream.send(vec![(1, OperationKind::List(v1::ListRequest::default()))]).await;
     assert!(matches!(stream.response(1).await, Body::List(_)), "once they are read there is room");
 }
 
@@ -156,7 +157,8 @@ async fn unread_streams_do_not_block_shared_connection() {
         let (requests, receiver) = mpsc::channel(1);
         unread.push(locks.clone().connect(ReceiverStream::new(receiver)).await.unwrap());
         // Each response is about 50 KB, and 3 MB of further requests follow.
-        let list = |id| v1::Operation { id, timeout_ms: 0, operation: Some(Asked::List(v1::ListRequest::default())) };
+        let list =
+            |id| v1::Operation { id, timeout_ms: 0, operation: Some(OperationKind::List(v1::ListRequest::default())) };
         let mut message = v1::ConnectRequest { operations: (1..=1_000).map(list).collect() };
         while let Ok(sent) = tokio::time::timeout(Duration::from_millis(300), requests.send(message)).await {
             sent.unwrap();
@@ -184,7 +186,7 @@ async fn dropped_stream_cancels_its_waits() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
     let stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     drop(stream);
     eventually("left the queue", || server.queue_length("a") == 0).await;
@@ -196,7 +198,7 @@ async fn dropped_stream_cancels_its_waits() {
 async fn half_closed_stream_still_receives_responses() {
     let server = Server::start().await;
     let mut stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::Acquire(acquire("a", None)))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(acquire("a", None)))]).await;
     let (closed, _) = mpsc::channel(1);
     stream.requests = closed;
     assert!(matches!(stream.response(1).await, Body::Acquire(_)));
@@ -208,7 +210,7 @@ async fn shutdown_closes_streams() {
     let mut server = Server::start().await;
     server.hold("a").await;
     let mut stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     server.stop.cancel();
     assert_eq!(stream.error(1).await.reason, "STOPPING");
@@ -221,15 +223,15 @@ async fn oversized_message_is_rejected_and_stream_stays_open() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
     let mut stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     let long = v1::AcquireRequest { value: vec![0; 2 << 20], ..acquire("b", None) };
-    stream.send(vec![(2, Asked::Acquire(long)), (3, get_operation("a"))]).await;
+    stream.send(vec![(2, OperationKind::Acquire(long)), (3, get_operation("a"))]).await;
     for id in [2, 3] {
         let error = stream.error(id).await;
         assert!(error.code == i32::from(Code::InvalidArgument) && error.message.contains("1048576"), "{error:?}");
     }
-    stream.send(vec![(4, Asked::Release(release("a", grant.token)))]).await;
+    stream.send(vec![(4, OperationKind::Release(release("a", grant.token)))]).await;
     assert!(matches!(stream.response(4).await, Body::Release(released) if released.released));
     let Body::Acquire(response) = stream.response(1).await else { panic!("not an acquire") };
     assert_eq!(expect_granted(response).grants[0].name, "a");

@@ -1,7 +1,7 @@
 //! Converting a grant to another mode without releasing the lock.
 
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{RequestId, RequestView};
 use tonic::Code;
 
@@ -37,7 +37,7 @@ async fn upgrade_requires_sole_holder_and_downgrade_is_immediate() {
     let (server, first, second) = start_with_shared_lock().await;
     let response =
         server.locks().acquire(convert_request(first.token, v1::Mode::Exclusive, None)).await.unwrap().into_inner();
-    assert!(matches!(response.result, Some(Acquired::Held(_))), "{response:?}");
+    assert!(matches!(response.result, Some(AcquireResult::Held(_))), "{response:?}");
     server.release("a", second.token).await;
     let up = v1::AcquireRequest { attempt: 2, ..convert_request(first.token, v1::Mode::Exclusive, None) };
     let up = server.acquire_now(up).await;
@@ -68,7 +68,7 @@ async fn upgrade_has_priority_and_second_upgrade_deadlocks() {
         ..convert_request(second.token, v1::Mode::Exclusive, Some(30_000))
     };
     let response = with_timeout(server.locks().acquire(rival)).await.unwrap().into_inner();
-    assert!(matches!(response.result, Some(Acquired::Deadlock(_))), "{response:?}");
+    assert!(matches!(response.result, Some(AcquireResult::Deadlock(_))), "{response:?}");
     server.release("a", second.token).await;
     let upgraded = expect_granted(with_timeout(upgrade).await.unwrap().unwrap());
     assert!(!waiter.is_finished());
@@ -114,7 +114,7 @@ async fn cancel_keeps_shared_grant_and_completed_conversion() {
     let canceled = server.locks().cancel_acquire(cancel(1)).await.unwrap().into_inner();
     assert!(canceled.left_queue && canceled.kept_token == 0);
     let response = with_timeout(upgrade).await.unwrap().unwrap();
-    assert!(matches!(response.result, Some(Acquired::Ended(_))), "{response:?}");
+    assert!(matches!(response.result, Some(AcquireResult::Ended(_))), "{response:?}");
     assert_eq!(server.get("a").await.holders.len(), 2);
 
     server.release("a", second.token).await;

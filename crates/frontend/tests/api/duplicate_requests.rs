@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_consensus::runtime;
 use leasehold_proto::v1;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_state_machine::LEVEL_RESEND_TRACKING;
 
 use crate::server::{Server, ServerConfig, acquire, eventually, request_id, spawn_waiter};
@@ -38,7 +38,7 @@ async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Tr
             }
             Transport::Stream => {
                 let stream = ConnectStream::open(server).await;
-                stream.send(vec![(1, Asked::Acquire(again))]).await;
+                stream.send(vec![(1, OperationKind::Acquire(again))]).await;
                 tokio::time::sleep(drop_delay).await;
                 drop(stream);
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_consensus::clock::deadline_after;
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use tonic::Code;
 
 use crate::server::{Server, code_and_reason, invalid_field, renewal};
@@ -63,10 +63,10 @@ async fn check_token_distinguishes_current_released_and_wrong_tokens() {
 async fn reported_ttl_excludes_elapsed_time() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
-    let (mut locks, held) = (server.locks(), deadline_after(Duration::ZERO));
+    let (mut locks, acquired_at) = (server.locks(), deadline_after(Duration::ZERO));
     let mut elapsed_ms = 0;
     while elapsed_ms < 600 {
-        elapsed_ms = u64::try_from((deadline_after(Duration::ZERO) - held).as_millis()).unwrap();
+        elapsed_ms = u64::try_from((deadline_after(Duration::ZERO) - acquired_at).as_millis()).unwrap();
         let token = locks.check_token(check_request("a", grant.token)).await.unwrap().into_inner();
         let lock = server.get("a").await;
         for left in [token.left_ms, lock.holders[0].left_ms] {
@@ -113,12 +113,12 @@ async fn token_operations_work_over_stream() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
     let mut stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::SetValue(set_value(grant.token, 0, b"x")))]).await;
+    stream.send(vec![(1, OperationKind::SetValue(set_value(grant.token, 0, b"x")))]).await;
     assert!(matches!(stream.response(1).await, Body::SetValue(set) if set.set));
-    stream.send(vec![(2, Asked::CheckToken(check_request("a", grant.token)))]).await;
+    stream.send(vec![(2, OperationKind::CheckToken(check_request("a", grant.token)))]).await;
     assert!(matches!(stream.response(2).await, Body::CheckToken(checked) if checked.current));
     let (name, reason) = ("a".into(), "test".into());
     let force = v1::ForceReleaseRequest { name, token: grant.token, reason, ..Default::default() };
-    stream.send(vec![(3, Asked::ForceRelease(force))]).await;
+    stream.send(vec![(3, OperationKind::ForceRelease(force))]).await;
     assert!(matches!(stream.response(3).await, Body::ForceRelease(forced) if forced.released));
 }

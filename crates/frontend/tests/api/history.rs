@@ -33,7 +33,8 @@ async fn holders_and_failed_waits_are_listed_newest_first() {
     let carol = server.acquire_now(acquire_as("carol", None)).await.token;
 
     let all = history(&server, 0).await;
-    let actual: Vec<_> = all.entries.iter().map(|it| (&*it.owner, it.token, it.reason(), &*it.note)).collect();
+    let actual: Vec<_> =
+        all.entries.iter().map(|entry| (&*entry.owner, entry.token, entry.reason(), &*entry.note)).collect();
     let expected = [
         ("carol", carol, LossReason::Unspecified, ""),
         ("bob", bob, LossReason::Released, ""),
@@ -59,7 +60,7 @@ async fn conversion_ends_one_grant_and_starts_another() {
     server.open_session(1).await;
     let replaces = server.acquire_now(session_acquire(1, "job", Mode::Shared, None)).await.token;
     server.acquire_now(v1::AcquireRequest { replaces, ttl_ms: 0, ..acquire_as("", None) }).await;
-    let actual: Vec<_> = history(&server, 0).await.entries.iter().map(|it| (it.mode(), it.reason())).collect();
+    let actual: Vec<_> = history(&server, 0).await.entries.iter().map(|entry| (entry.mode(), entry.reason())).collect();
     assert_eq!(actual, [(Mode::Exclusive, LossReason::Unspecified), (Mode::Shared, LossReason::Converted)]);
 }
 

@@ -1,7 +1,7 @@
 //! Shared locks, permits, multi-lock acquires, lock delay and deadlocks.
 
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use tonic::Code;
 
 use crate::server::{
@@ -18,7 +18,7 @@ fn permits(name: &str, permits: u32, limit: u32) -> v1::AcquireRequest {
 async fn expect_busy(server: &Server, request: v1::AcquireRequest) -> v1::Held {
     let response = server.locks().acquire(request).await.unwrap().into_inner();
     match response.result {
-        Some(Acquired::Held(held)) => held,
+        Some(AcquireResult::Held(held)) => held,
         other => panic!("not held: {other:?}"),
     }
 }
@@ -102,7 +102,7 @@ async fn wait_that_would_deadlock_returns_cycle() {
     let _first = spawn_waiter(&server, with_actor(1, "b", Some(30_000))).await;
     let closing = v1::AcquireRequest { request_id: request_id(1), ..with_actor(2, "a", Some(30_000)) };
     let response = with_timeout(server.locks().acquire(closing)).await.unwrap().into_inner();
-    let Some(Acquired::Deadlock(deadlock)) = response.result else { panic!("{response:?}") };
+    let Some(AcquireResult::Deadlock(deadlock)) = response.result else { panic!("{response:?}") };
     let steps: Vec<(&str, &str, &str)> =
         deadlock.cycle.iter().map(|step| (step.session.as_str(), step.actor.as_str(), step.name.as_str())).collect();
     assert_eq!(steps, [(&*session_id(2), "task 2", "a"), (&*session_id(1), "task 1", "b")]);

@@ -137,12 +137,12 @@ impl Server {
     pub(crate) async fn start_without_quorum(options: FrontendOptions) -> Self {
         let server =
             ServerConfig { options, other_peers: &[(2, "127.0.0.1:1")], ..ServerConfig::default() }.launch().await;
-        let noticed = async {
+        let peer_unreachable = async {
             while !server.node.status().await.problem.is_some_and(|problem| problem.contains("unreachable: node 2")) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        with_timeout(noticed).await;
+        with_timeout(peer_unreachable).await;
         server
     }
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer as Body;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_state_machine::{RequestId, RequestView};
 use tonic::{Code, Request};
 
@@ -76,7 +76,7 @@ async fn session_reports_its_grants_and_waits_and_close_ends_them() {
     let closed = server.locks().close_lease(close).await.unwrap().into_inner();
     assert_eq!((closed.closed, closed.grants_ended), (true, 2));
     let response = with_timeout(waiter).await.unwrap().unwrap();
-    let Some(Acquired::Ended(ended)) = response.result else { panic!("{response:?}") };
+    let Some(AcquireResult::Ended(ended)) = response.result else { panic!("{response:?}") };
     assert_eq!(ended.reason(), v1::LossReason::LeaseClosed, "the wait ended with its session");
     let gone = server.locks().get_session(get_session_request(1)).await.unwrap().into_inner();
     assert!(gone.session.is_none());
@@ -108,7 +108,7 @@ async fn session_expiry_ends_waits_with_expired() {
     match response {
         Ok(response) => {
             let response = response.into_inner();
-            let Some(Acquired::Ended(ended)) = response.result else { panic!("{response:?}") };
+            let Some(AcquireResult::Ended(ended)) = response.result else { panic!("{response:?}") };
             assert_eq!(ended.reason(), v1::LossReason::Expired);
         }
         // On a busy machine, the session may expire before the request arrives.
@@ -146,7 +146,7 @@ async fn dropped_stream_keeps_session_waits_until_canceled() {
     server.hold("a").await;
     let stream = ConnectStream::open(&server).await;
     let own = acquire("a", Some(30_000));
-    stream.send(vec![(1, Asked::Acquire(waiting_acquire("a"))), (2, Asked::Acquire(own))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(waiting_acquire("a"))), (2, OperationKind::Acquire(own))]).await;
     eventually("queued", || server.queue_length("a") == 2).await;
     drop(stream);
     eventually("the one without session left", || server.queue_length("a") == 1).await;
@@ -178,7 +178,7 @@ async fn grant_survives_unread_response() {
     server.open_session(1).await;
     let stream = ConnectStream::open(&server).await;
     let request = v1::AcquireRequest { wait_ms: None, ..waiting_acquire("a") };
-    stream.send(vec![(1, Asked::Acquire(request.clone()))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(request.clone()))]).await;
     eventually("granted", || server.node.state().lock("default", "a").is_some()).await;
     drop(stream);
     let again = v1::AcquireRequest { attempt: 2, ..request };
@@ -219,14 +219,14 @@ async fn session_list_is_paginated_per_namespace() {
 async fn session_operations_work_over_stream() {
     let server = Server::start().await;
     let mut stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::OpenSession(open_session(1)))]).await;
+    stream.send(vec![(1, OperationKind::OpenSession(open_session(1)))]).await;
     assert!(matches!(stream.response(1).await, Body::OpenSession(opened) if opened.ttl_ms == 60_000));
     let operations = vec![
-        (2, Asked::GetSession(get_session_request(1))),
-        (3, Asked::ListSessions(v1::ListSessionsRequest::default())),
-        (4, Asked::Acquire(session_acquire(1, "a", EXCLUSIVE, None))),
-        (5, Asked::OpenSession(v1::OpenSessionRequest { session: "x".into(), ..open_session(2) })),
-        (6, Asked::GetSession(v1::GetSessionRequest { session: "0000000000000001".into(), stale: false })),
+        (2, OperationKind::GetSession(get_session_request(1))),
+        (3, OperationKind::ListSessions(v1::ListSessionsRequest::default())),
+        (4, OperationKind::Acquire(session_acquire(1, "a", EXCLUSIVE, None))),
+        (5, OperationKind::OpenSession(v1::OpenSessionRequest { session: "x".into(), ..open_session(2) })),
+        (6, OperationKind::GetSession(v1::GetSessionRequest { session: "0000000000000001".into(), stale: false })),
     ];
     stream.send(operations).await;
     assert!(matches!(stream.response(2).await, Body::GetSession(got) if got.session.is_some()));

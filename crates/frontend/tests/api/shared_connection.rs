@@ -6,7 +6,7 @@ use leasehold_consensus::runtime;
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -57,7 +57,7 @@ async fn holder_can_renew_and_release_at_connection_wait_limit() {
     );
     with_timeout(server.locks().watch(watch())).await.expect("on another connection");
     let mut stream = with_timeout(ConnectStream::open_on(&mut locks)).await;
-    stream.send(vec![(1, Asked::Watch(watch())), (2, Asked::Acquire(acquire("hot", Some(50))))]).await;
+    stream.send(vec![(1, OperationKind::Watch(watch())), (2, OperationKind::Acquire(acquire("hot", Some(50))))]).await;
     assert!(matches!(stream.response(1).await, Answer::Watch(_)));
     assert!(matches!(stream.response(2).await, Answer::Acquire(_)));
 

@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -31,7 +31,7 @@ impl ConnectStream {
         Self { requests, responses, buffered: HashMap::new() }
     }
 
-    pub(crate) async fn send(&self, operations: Vec<(u64, Asked)>) {
+    pub(crate) async fn send(&self, operations: Vec<(u64, OperationKind)>) {
         let operations = operations
             .into_iter()
             .map(|(id, operation)| v1::Operation { id, timeout_ms: 0, operation: Some(operation) })

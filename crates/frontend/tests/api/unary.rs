@@ -2,10 +2,10 @@
 
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use tonic::Code;
 
 use crate::server::{
@@ -39,7 +39,7 @@ async fn try_lock_on_held_lock_returns_holder() {
     let server = Server::start().await;
     let (grant, lease) = server.hold("a").await;
     let response = server.locks().acquire(acquire("a", None)).await.unwrap().into_inner();
-    let Some(Acquired::Held(held)) = response.result else { panic!("not held: {response:?}") };
+    let Some(AcquireResult::Held(held)) = response.result else { panic!("not held: {response:?}") };
     assert_eq!((held.name.as_str(), held.waiters), ("a", 0));
     assert_eq!((held.holders[0].token, held.holders[0].owner.as_str()), (grant.token, "tester"));
     assert_eq!(held.holders[0].lease, lease);
@@ -59,8 +59,8 @@ async fn acquire_with_same_request_id_is_idempotent() {
     assert_eq!(code_and_reason(server.locks().acquire(request.clone()).await), (Code::Aborted, "SUPERSEDED".into()));
     request.attempt = 3;
     request.owner = "somebody else".into();
-    let verdict = code_and_reason(server.locks().acquire(request).await);
-    assert_eq!(verdict, (Code::InvalidArgument, "BODY_MISMATCH".into()));
+    let error = code_and_reason(server.locks().acquire(request).await);
+    assert_eq!(error, (Code::InvalidArgument, "BODY_MISMATCH".into()));
 }
 
 #[tokio::test]
@@ -70,7 +70,7 @@ async fn multi_lock_acquire_is_all_or_nothing() {
     let mut both = acquire("a", None);
     both.locks.push(v1::LockRequest { name: "b".into(), ..Default::default() });
     let response = server.locks().acquire(both.clone()).await.unwrap().into_inner();
-    assert!(matches!(&response.result, Some(Acquired::Held(held)) if held.name == "b"), "{response:?}");
+    assert!(matches!(&response.result, Some(AcquireResult::Held(held)) if held.name == "b"), "{response:?}");
     server.release("b", grant.token).await;
     let granted = expect_granted(server.locks().acquire(both).await.unwrap().into_inner());
     assert_eq!(granted.grants.len(), 2);
@@ -80,8 +80,8 @@ async fn multi_lock_acquire_is_all_or_nothing() {
 async fn release_with_token_of_another_lock_is_rejected() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
-    let verdict = code_and_reason(server.locks().release(release("b", grant.token)).await);
-    assert_eq!(verdict, (Code::FailedPrecondition, "WRONG_TOKEN".into()));
+    let error = code_and_reason(server.locks().release(release("b", grant.token)).await);
+    assert_eq!(error, (Code::FailedPrecondition, "WRONG_TOKEN".into()));
     assert_eq!(invalid_field(server.locks().release(release("a", 0)).await), "token");
     assert_eq!(server.node.state().lock("default", "a").unwrap().holders.len(), 1);
 }
@@ -224,7 +224,7 @@ async fn repeated_release_returns_loss_reason_of_own_shared_grant() {
     // Repeat the check over a stream, with several locks.
     let mut stream = ConnectStream::open(&server).await;
     let locks = ends.map(|(grant, _)| v1::HeldLock { name: "a".into(), token: grant.token }).to_vec();
-    stream.send(vec![(1, Asked::Release(v1::ReleaseRequest { locks, ..Default::default() }))]).await;
+    stream.send(vec![(1, OperationKind::Release(v1::ReleaseRequest { locks, ..Default::default() }))]).await;
     let Answer::Release(again) = stream.response(1).await else { panic!("no answer to a release") };
     assert_eq!(again.locks.iter().map(v1::ReleasedLock::reason).collect::<Vec<_>>(), ends.map(|(_, reason)| reason));
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_consensus::runtime;
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{RequestId, RequestView};
 use tonic::{Code, Request};
 
@@ -43,7 +43,7 @@ async fn wait_times_out_at_log_time_deadline() {
     let other = spawn_waiter(&server, acquire("a", Some(30_000))).await;
     let waiter = spawn_waiter(&server, acquire("a", Some(100))).await;
     let response = with_timeout(waiter).await.unwrap().unwrap();
-    let Some(Acquired::WaitEnded(ended)) = response.result else { panic!("{response:?}") };
+    let Some(AcquireResult::WaitEnded(ended)) = response.result else { panic!("{response:?}") };
     assert_eq!(ended.waiters, 1, "the other one still waits");
     drop(other);
 }
@@ -56,7 +56,7 @@ async fn retry_of_timed_out_wait_reports_timeout_again() {
     for _ in 0..2 {
         let waiting = v1::AcquireRequest { request_id: request_id(1), ..acquire("a", Some(50)) };
         let response = with_timeout(server.locks().acquire(waiting)).await.unwrap().into_inner();
-        assert!(matches!(response.result, Some(Acquired::WaitEnded(_))), "{response:?}");
+        assert!(matches!(response.result, Some(AcquireResult::WaitEnded(_))), "{response:?}");
     }
 }
 
@@ -135,7 +135,7 @@ async fn cancel_ends_wait_and_reports_reason() {
     let canceled = server.locks().cancel_acquire(cancel).await.unwrap().into_inner();
     assert!(canceled.left_queue && !canceled.undid_grant);
     let response = with_timeout(waiter).await.unwrap().unwrap();
-    let Some(Acquired::Ended(ended)) = response.result else { panic!("{response:?}") };
+    let Some(AcquireResult::Ended(ended)) = response.result else { panic!("{response:?}") };
     assert_eq!(ended.reason(), v1::LossReason::Cancelled);
 }
 

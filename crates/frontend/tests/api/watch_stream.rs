@@ -3,7 +3,7 @@
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_proto::v1::watch_request::Target;
 use tokio::sync::mpsc;
 use tonic::Code;
@@ -11,8 +11,8 @@ use tonic::Code;
 use crate::server::{Server, eventually, with_timeout};
 use crate::stream::ConnectStream;
 
-fn watch(name: &str) -> Asked {
-    Asked::Watch(v1::WatchRequest { target: Some(Target::Name(name.into())), ..Default::default() })
+fn watch(name: &str) -> OperationKind {
+    OperationKind::Watch(v1::WatchRequest { target: Some(Target::Name(name.into())), ..Default::default() })
 }
 
 impl ConnectStream {
@@ -49,11 +49,11 @@ async fn watch_streams_events_until_stopped() {
     server.release("a", grant.token).await;
     assert_eq!(stream.events(7).await[0].r#type(), v1::EventType::Released);
 
-    stream.send(vec![(8, Asked::StopWatch(7))]).await;
+    stream.send(vec![(8, OperationKind::StopWatch(7))]).await;
     let stopped = stream.error(7).await;
     assert_eq!((stopped.code, stopped.reason.as_str()), (Code::Cancelled.into(), "WATCH_STOPPED"));
     server.hold("a").await;
-    let get = Asked::Get(v1::GetRequest { name: "a".into(), ..Default::default() });
+    let get = OperationKind::Get(v1::GetRequest { name: "a".into(), ..Default::default() });
     stream.send(vec![(9, get)]).await;
     assert!(matches!(stream.response(9).await, Body::Get(_)));
     assert_eq!((stream.unread_count(7), stream.unread_count(8)), (0, 0), "no word of either afterwards");
@@ -70,9 +70,9 @@ async fn stop_watch_with_non_watch_id_is_ignored() {
     let server = Server::start().await;
     server.hold("a").await;
     let mut stream = ConnectStream::open(&server).await;
-    stream.send(vec![(1, Asked::Acquire(crate::server::acquire("a", Some(30_000))))]).await;
+    stream.send(vec![(1, OperationKind::Acquire(crate::server::acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
-    stream.send(vec![(2, Asked::StopWatch(1)), (3, Asked::StopWatch(99)), (3, watch("b"))]).await;
+    stream.send(vec![(2, OperationKind::StopWatch(1)), (3, OperationKind::StopWatch(99)), (3, watch("b"))]).await;
     assert!(stream.watch_response(3).await.from.is_some());
     assert_eq!((server.queue_length("a"), stream.unread_count(1)), (1, 0));
 }
@@ -93,10 +93,10 @@ async fn invalid_and_excess_watches_do_not_affect_others() {
     for i in 0..8 {
         server.hold(&format!("lock-{i}")).await;
     }
-    stream.send(vec![(4, Asked::StopWatch(2))]).await;
+    stream.send(vec![(4, OperationKind::StopWatch(2))]).await;
     assert_eq!(stream.error(2).await.reason, "WATCH_STOPPED");
     let after = Some(v1::Revision { index: 1, ordinal: 0 });
-    stream.send(vec![(2, Asked::Watch(v1::WatchRequest { after, ..Default::default() }))]).await;
+    stream.send(vec![(2, OperationKind::Watch(v1::WatchRequest { after, ..Default::default() }))]).await;
     let gone = stream.error(2).await;
     assert_eq!((gone.code, gone.reason.as_str()), (Code::OutOfRange.into(), "REVISION_GONE"));
     assert!(gone.revision.is_some_and(|oldest| oldest.index > 1), "{gone:?}");
@@ -119,8 +119,8 @@ async fn stopped_watches_discard_their_backlog() {
         let set = v1::SetValueRequest { name: "a".into(), token: grant.token, version, value, ..Default::default() };
         assert!(server.locks().set_value(set).await.unwrap().into_inner().set);
     }
-    let get = Asked::Get(v1::GetRequest { name: "a".into(), ..Default::default() });
-    stream.send(watches.map(|id| (1, Asked::StopWatch(id))).into()).await;
+    let get = OperationKind::Get(v1::GetRequest { name: "a".into(), ..Default::default() });
+    stream.send(watches.map(|id| (1, OperationKind::StopWatch(id))).into()).await;
     stream.send(vec![(3, get)]).await;
     for id in watches {
         let mut event_count = 0;
@@ -147,7 +147,7 @@ async fn busy_watch_does_not_block_responses() {
     for version in 0..200 {
         let value = vec![b'x'; 4_096];
         let set = v1::SetValueRequest { name: "a".into(), token: grant.token, version, value, ..Default::default() };
-        stream.send(vec![(2, Asked::SetValue(set))]).await;
+        stream.send(vec![(2, OperationKind::SetValue(set))]).await;
         assert!(matches!(stream.response(2).await, Body::SetValue(set) if set.set));
     }
     let mut seen = 0;

@@ -151,8 +151,8 @@ async fn grant_reply_is_flushed_while_next_command_waits() {
         let blocker = ApplyBlocker::block_when(&server.node, {
             let second_waits = Arc::clone(&second_waits);
             move |state| {
-                let HolderSummary::Exclusive(holding) = state.holder_summary("default", &name) else { return false };
-                second_waits.store(holding.left_ms <= 3_600_000, Ordering::Relaxed);
+                let HolderSummary::Exclusive(holder) = state.holder_summary("default", &name) else { return false };
+                second_waits.store(holder.left_ms <= 3_600_000, Ordering::Relaxed);
                 true
             }
         });

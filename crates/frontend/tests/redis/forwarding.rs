@@ -13,10 +13,10 @@ const ADD_TIME: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 e
     return redis.call('pexpire', KEYS[1], redis.call('pttl', KEYS[1]) + ARGV[2])";
 
 fn renewals(nodes: &ThreeNodeCluster, key: &str) -> u32 {
-    let HolderSummary::Exclusive(holding) = nodes.leader.server.node.state().holder_summary("default", key) else {
+    let HolderSummary::Exclusive(holder) = nodes.leader.server.node.state().holder_summary("default", key) else {
         panic!("not held")
     };
-    holding.renewal_count
+    holder.renewal_count
 }
 
 /// Runs a script whose command is applied on the leader, but whose outcome never reaches the follower.

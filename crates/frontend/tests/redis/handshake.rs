@@ -99,10 +99,10 @@ async fn password_is_required_and_selects_namespace() {
     assert_eq!(other.call("SET k second NX PX 60000").await, ok(), "another namespace");
     assert!(other.call("CLIENT INFO").await.text().contains("user=ann"));
     for (namespace, owner) in [("team-a", "first"), ("team-b", "second")] {
-        let occupant = server.node.state().holder_summary(namespace, "k");
+        let summary = server.node.state().holder_summary(namespace, "k");
         assert!(
-            matches!(&occupant, HolderSummary::Exclusive(holding) if holding.owner == owner),
-            "{namespace}: {occupant:?}"
+            matches!(&summary, HolderSummary::Exclusive(holding) if holding.owner == owner),
+            "{namespace}: {summary:?}"
         );
     }
     assert_eq!(other.call("RESET").await, Value::Status("RESET".into()));

@@ -35,14 +35,14 @@ struct AcquisitionJson<'a> {
     cycle_more: u32,
 }
 
-fn is_zero(more: &u32) -> bool {
-    *more == 0
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 /// Prints the result and returns the exit code. For a conversion, `own_token` is the token of the grant being
 /// converted.
 pub(super) async fn print(
-    request: WaitReporter<'_>,
+    reporter: WaitReporter<'_>,
     own_token: Option<u64>,
     acquisition: &Acquisition,
     format: Format,
@@ -50,11 +50,11 @@ pub(super) async fn print(
     match acquisition {
         Acquisition::Acquired(acquired) => print_acquired(acquired, format)?,
         Acquisition::Held(held) => {
-            print_held("held", &without_own_grant(held.clone(), own_token), request.is_quiet, format)?
+            print_held("held", &without_own_grant(held.clone(), own_token), reporter.is_quiet, format)?
         }
         Acquisition::TimedOut => {
-            let held = first_blocking_lock(request.client, request.locks).await;
-            print_held("timed_out", &without_own_grant(held, own_token), request.is_quiet, format)?;
+            let held = first_blocking_lock(reporter.client, reporter.locks).await;
+            print_held("timed_out", &without_own_grant(held, own_token), reporter.is_quiet, format)?;
         }
         Acquisition::Deadlock(deadlock) => print_deadlock(deadlock, format)?,
     }

@@ -91,7 +91,7 @@ impl Printer {
 
     /// Returns whether stdout still has a reader.
     fn print(&mut self, locks: &[LockInfo], is_last: bool) -> Result<bool, Failure> {
-        let is_continued = match self {
+        let has_printed_lock = match self {
             Self::Table { columns, visible_columns } => {
                 if locks.iter().flat_map(|lock| &lock.holders).all(|holder| holder.principal.is_empty()) {
                     columns.hide_column_title("PRINCIPAL");
@@ -99,17 +99,17 @@ impl Printer {
                 let cells = |row: [String; 9]| visible_columns.iter().map(move |at| row[*at].clone());
                 return Ok(columns.print(locks.iter().map(full_row).map(cells)));
             }
-            Self::Json(is_continued) => is_continued,
+            Self::Json(has_printed_lock) => has_printed_lock,
         };
         // All pages form a single JSON array on one line.
         let mut text = String::new();
         for lock in locks {
-            text.push(if std::mem::replace(is_continued, true) { ',' } else { '[' });
+            text.push(if std::mem::replace(has_printed_lock, true) { ',' } else { '[' });
             let lock = serde_json::to_string(&LockJson::from(lock));
             text.push_str(&lock.map_err(|error| Failure::internal(error.to_string()))?);
         }
         if is_last {
-            text.push_str(if *is_continued { "]\n" } else { "[]\n" });
+            text.push_str(if *has_printed_lock { "]\n" } else { "[]\n" });
         }
         Ok(output::print_bytes(text.as_bytes()))
     }

@@ -89,10 +89,14 @@ pub(super) async fn open(args: SessionOpenArgs) -> Result<Exit, Failure> {
     let owner = owner.unwrap_or_else(|| strip_pid(&client.options().owner).to_owned());
     let opened = client.open_session(id, ttl.unwrap_or(TTL_DEFAULT), &owner, &metadata).await;
     let left = opened.map_err(|error| {
-        let in_doubt = matches!(error, Error::FateUnknown { .. });
+        let is_outcome_unknown = matches!(error, Error::FateUnknown { .. });
         let failure = Failure::from(error);
         // The session may have been opened. Include its id, so that the user can retry or close it.
-        if in_doubt { Failure::new(failure.exit, format!("{} (session {id})", failure.message)) } else { failure }
+        if is_outcome_unknown {
+            Failure::new(failure.exit, format!("{} (session {id})", failure.message))
+        } else {
+            failure
+        }
     })?;
     print_open_session(id, left, output.output)?;
     Ok(Exit::Ok)

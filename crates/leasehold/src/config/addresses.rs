@@ -25,7 +25,7 @@ impl ListenAddresses {
         own_peer_address: Option<&String>,
     ) -> Result<Self, ConfigError> {
         let address = |field: &str, flag: Option<String>, file: Option<String>, default: &str| {
-            check_address(field, &flag.or(file).unwrap_or_else(|| default.to_owned()))
+            parse_address(field, &flag.or(file).unwrap_or_else(|| default.to_owned()))
         };
         let client = address("listen", args.listen.take(), file.listen.take(), LISTEN_DEFAULT)?;
         let has_peer_listen = args.peer_listen.is_some() || file.peer_listen.is_some();
@@ -41,7 +41,7 @@ impl ListenAddresses {
         }
         let http = address("http-listen", args.http_listen.take(), file.http_listen.take(), HTTP_LISTEN_DEFAULT)?;
         let redis = args.redis_listen.take().or(file.redis.listen.take());
-        let redis = redis.map(|address| check_address("redis-listen", &address)).transpose()?;
+        let redis = redis.map(|address| parse_address("redis-listen", &address)).transpose()?;
         check_port_conflicts(&[
             ("listen", Some(&client)),
             ("peer-listen", Some(&peer)),
@@ -82,7 +82,7 @@ pub(super) fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, ConfigErr
         if number == 0 {
             return Err(invalid("node ids start at 1".into()));
         }
-        let address = check_address("peers", address)?;
+        let address = parse_address("peers", address)?;
         if peers.values().any(|other| *other == address) {
             return Err(invalid(format!("{address} is listed twice")));
         }
@@ -138,7 +138,7 @@ fn check_port_conflicts(listeners: &[(&str, Option<&String>)]) -> Result<(), Con
 }
 
 /// Validates a `HOST:PORT` address and returns it without surrounding whitespace or quotes.
-pub(super) fn check_address(field: &str, address: &str) -> Result<String, ConfigError> {
+pub(super) fn parse_address(field: &str, address: &str) -> Result<String, ConfigError> {
     let address = settings::trim_quotes_and_whitespace(address);
     if let Some(port) = address
         .strip_prefix("*:")

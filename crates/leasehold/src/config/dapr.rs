@@ -7,7 +7,7 @@ use leasehold_platform::settings::{Secret, display_path};
 use serde::Deserialize;
 
 use super::file::clean_name;
-use super::{ConfigError, check_address};
+use super::{ConfigError, parse_address};
 
 /// The name of the Dapr lock store that `dev` and `demo` provide.
 pub(crate) const DEMO_STORE_NAME: &str = "lockstore";
@@ -105,7 +105,7 @@ impl FileDapr {
         for (i, listener) in self.listeners.into_iter().enumerate() {
             let FileListener { grpc, http, app_id } = listener;
             let address = |field: &str, address: Option<String>| {
-                address.map(|address| check_address(&format!("dapr.listeners[{i}].{field}"), &address)).transpose()
+                address.map(|address| parse_address(&format!("dapr.listeners[{i}].{field}"), &address)).transpose()
             };
             let (grpc, http) = (address("grpc", grpc)?, address("http", http)?);
             listeners.push(DaprListener { grpc, http, app_id });

@@ -121,11 +121,11 @@ impl EncryptionArgs {
                 return Err(ConfigError::new(field, problem));
             }
         };
-        let is_new = !is_data_dir(data_dir) || data_dir.join(TLS_ONLY_MARKER_FILE).exists();
+        let denies_plaintext_by_default = !is_data_dir(data_dir) || data_dir.join(TLS_ONLY_MARKER_FILE).exists();
         let plaintext = match self.plaintext.or(file.plaintext) {
             Some(PlaintextPolicy::Taken) => Plaintext::Taken,
             Some(PlaintextPolicy::Refused) => Plaintext::Refused,
-            None if is_new => Plaintext::Refused,
+            None if denies_plaintext_by_default => Plaintext::Refused,
             None => Plaintext::Taken,
         };
         if plaintext == Plaintext::Taken {
@@ -139,9 +139,9 @@ impl EncryptionArgs {
 }
 
 /// Returns whether any of `ports` is reachable from other machines and accepts plaintext.
-pub(super) fn is_exposed_in_plaintext(security: Option<&Security>, ports: &[&String]) -> bool {
+pub(super) fn is_exposed_in_plaintext(security: Option<&Security>, listen_addresses: &[&String]) -> bool {
     let allows_plaintext = security.is_none_or(|security| security.plaintext == Plaintext::Taken);
-    allows_plaintext && ports.iter().any(|address| !is_loopback(address))
+    allows_plaintext && listen_addresses.iter().any(|address| !is_loopback(address))
 }
 
 /// Marks a new data directory as TLS-only if the node denies plaintext, so that later starts deny it by default.

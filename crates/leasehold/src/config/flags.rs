@@ -94,7 +94,7 @@ pub(crate) struct ServeArgs {
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     pub(crate) end_with_parent: bool,
-    /// File that controls the clock, for tests only: see `Clock::steered`
+    /// File that controls the clock, for tests only: see `Clock::from_control_file`
     #[arg(long, value_name = "FILE", hide = true)]
     pub(super) test_clock: Option<PathBuf>,
     /// Format of the logs written to stderr; LEASEHOLD_LOG sets the log level (default: text)

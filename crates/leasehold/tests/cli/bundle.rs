@@ -56,7 +56,7 @@ fn bundle_contains_no_configured_secrets() {
         &format!("{NODE_LOG_PREFIX} started\n{NODE_LOG_PREFIX} {words}\n{secret}{token}{key}{audit}\n"),
     );
     let out = dir.path().join("bundle.tar.gz");
-    let http = cluster.ports()[2];
+    let http = cluster.listen_addresses()[2];
 
     let mut command = cluster.command(["debug", "bundle", "--config", &config, "--log", &log, "--http", http, "--out"]);
     let written = run(command.arg(&out).env("LEASEHOLD_CONSOLE_PASSWORD", "word-of-variable"));
@@ -118,7 +118,7 @@ fn bundle_does_not_expose_names_values_or_passwords() {
 fn bundle_works_without_leader_or_running_nodes() {
     let cluster = Cluster::start_three_nodes();
     let out = cluster.dir.path().join("bundle.tar.gz");
-    let http = cluster.ports()[8];
+    let http = cluster.listen_addresses()[8];
     let bundle = || {
         let written = run(cluster.command(["debug", "bundle", "--timeout", "2s", "--http", http, "--out"]).arg(&out));
         assert_eq!(written.code, 0, "{written:?}");

@@ -18,7 +18,7 @@ fn cluster_status_lists_leader_and_nodes() {
     }
     assert_eq!((&status["leader"], &node["id"], &node["role"]), (&json!(1), &json!(1), &json!("leader")));
     assert_eq!((&node["address"], &node["up"]), (&json!(cluster.endpoints), &json!(true)));
-    let peers = cluster.ports()[1];
+    let peers = cluster.listen_addresses()[1];
     assert_eq!(node["peer_address"], peers);
     let table = cluster.run(["cluster", "status"]).stdout;
     assert!(table.contains("leader") && table.contains(peers), "{table}");
@@ -94,7 +94,7 @@ fn status_and_raise_level_report_next_upgrade_step() {
     wait_until_healthy(&cluster);
     let status = cluster.run(["cluster", "status"]);
     assert!(status.stderr.contains("run `leasehold cluster raise-level` to finish"), "{status:?}");
-    let metrics = http_get(cluster.ports()[2], "/metrics");
+    let metrics = http_get(cluster.listen_addresses()[2], "/metrics");
     let level_max = format!("\nleasehold_format_level_supported {}\n", leasehold_state_machine::LEVEL_MAX);
     assert!(metrics.contains("\nleasehold_format_level 3\n") && metrics.contains(&level_max), "{metrics}");
     let raised = cluster.run(["cluster", "raise-level"]);
@@ -108,8 +108,8 @@ fn status_metrics_and_version_page_report_build_id() {
     let (version, build) = (env!("CARGO_PKG_VERSION"), env!("SOURCE_HASH"));
     assert_eq!((&node["version"], &node["build"]), (&json!(version), &json!(build)));
     assert!(cluster.run(["cluster", "status"]).stdout.contains(&format!("{version}+{build}")));
-    assert!(http_get(cluster.ports()[2], "/metrics").contains(&format!(r#"build="{build}"}} 1"#)));
-    assert!(http_get(cluster.ports()[2], "/version").contains(&format!(r#""build":"{build}""#)));
+    assert!(http_get(cluster.listen_addresses()[2], "/metrics").contains(&format!(r#"build="{build}"}} 1"#)));
+    assert!(http_get(cluster.listen_addresses()[2], "/version").contains(&format!(r#""build":"{build}""#)));
 }
 
 #[test]

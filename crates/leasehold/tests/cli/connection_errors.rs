@@ -134,6 +134,6 @@ fn denial_reports_expired_or_missing_client_certificate() {
             "{denied:?}"
         );
     }
-    let peer_port = cluster.ports()[1];
+    let peer_port = cluster.listen_addresses()[1];
     assert_reported(peer_port, &["--tls-ca", &ca.pem_path()], "requires a client certificate");
 }

@@ -96,7 +96,7 @@ fn stalled_tls_handshakes_do_not_block_other_clients() {
     let cluster = Cluster::start_secured(3, &path);
     let (token, _) = cluster.acquire("held");
     let mut open = Vec::new();
-    for (at, port) in cluster.ports().iter().cycle().take(HANDSHAKES).enumerate() {
+    for (at, port) in cluster.listen_addresses().iter().cycle().take(HANDSHAKES).enumerate() {
         let mut stream = TcpStream::connect(port).unwrap();
         // Send only the start of a TLS handshake record, so that the node waits for the rest.
         stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).unwrap();
@@ -167,7 +167,7 @@ fn node_with_different_secret_is_rejected_with_reason() {
         let log = |id: u32| std::fs::read_to_string(cluster.dir.path().join(format!("log-{id}"))).unwrap();
         (1..=2).any(|id| log(id).contains("give both sides the same secret file"))
     });
-    let http = cluster.ports()[8];
+    let http = cluster.listen_addresses()[8];
     eventually("the reason in its own /readyz", || {
         http_get(http, "/readyz").contains("give both sides the same secret file")
     });

@@ -69,16 +69,18 @@ impl AddressCache {
             let found = host.wait_for_lookup(&self.resolver).await?;
             return host.connect_to_any(&found, port, &open).await;
         }
-        let opening = pin!(host.connect_to_any(&known, port, &open));
-        let moved = pin!(async {
+        let connect_to_cached_addresses = pin!(host.connect_to_any(&known, port, &open));
+        let connect_to_new_addresses = pin!(async {
             let found = host.wait_for_lookup(&self.resolver).await?;
             let new: Vec<IpAddr> = found.into_iter().filter(|address| !known.contains(address)).collect();
             host.connect_to_any(&new, port, &open).await
         });
-        match select(opening, moved).await {
-            Either::Left((Err(error), moved)) if !host.is_lookup_running() => moved.await.map_err(|_| error),
+        match select(connect_to_cached_addresses, connect_to_new_addresses).await {
+            Either::Left((Err(error), connect_to_new_addresses)) if !host.is_lookup_running() => {
+                connect_to_new_addresses.await.map_err(|_| error)
+            }
             Either::Left((opened, _)) | Either::Right((opened @ Ok(_), _)) => opened,
-            Either::Right((Err(_), opening)) => opening.await,
+            Either::Right((Err(_), connect_to_cached_addresses)) => connect_to_cached_addresses.await,
         }
     }
 
@@ -323,7 +325,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn restored_addresses_are_used_while_lookup_hangs() {
-        let (_servers, before) = cache_resolving_to(&["10.0.0.1"]);
+        let (_resolver, before) = cache_resolving_to(&["10.0.0.1"]);
         try_connect(&before, "box-1:1").await.unwrap();
         let (resolver, after) = cache_resolving_to(&[]);
         resolver.0.send_replace(None);
@@ -352,7 +354,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unresponsive_address_is_moved_behind_working_one() {
-        let (_servers, cache) = cache_resolving_to(&["10.0.2.1", "10.0.1.1", "10.0.0.1"]);
+        let (_resolver, cache) = cache_resolving_to(&["10.0.2.1", "10.0.1.1", "10.0.0.1"]);
         for _ in 0..2 {
             assert_eq!(try_connect(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
             assert_eq!(cache.get_or_insert_host("box-1").addresses(), parse_ips(&["10.0.0.1", "10.0.2.1", "10.0.1.1"]));
@@ -362,7 +364,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unresponsive_address_does_not_mask_connection_refused() {
-        let (_servers, cache) = cache_resolving_to(&["10.0.2.1", "10.0.0.1"]);
+        let (_resolver, cache) = cache_resolving_to(&["10.0.2.1", "10.0.0.1"]);
         assert_eq!(try_connect(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
         let connect_to_stopped_host = |address: SocketAddr| match address.ip().to_string().as_str() {
             "10.0.0.1" => async { Err(io::ErrorKind::ConnectionRefused.into()) }.boxed(),

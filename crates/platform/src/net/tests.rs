@@ -150,10 +150,10 @@ async fn secret_rotation_connects_only_same_or_adjacent_stages() {
         let secrets: Vec<_> = secrets.iter().copied().cloned().collect();
         Security::new(NodeTls::of_secrets(&secrets, Vec::new()).unwrap(), Plaintext::Refused)
     };
-    let rounds = [node(&[&old]), node(&[&old, &new]), node(&[&new, &old]), node(&[&new])];
-    for (at, listening) in rounds.iter().enumerate() {
+    let stages = [node(&[&old]), node(&[&old, &new]), node(&[&new, &old]), node(&[&new])];
+    for (at, listening) in stages.iter().enumerate() {
         let address = start_echo_server(Some(listening.port(Protocol::Peers, "peers"))).await;
-        for (other, dialing) in rounds.iter().enumerate() {
+        for (other, dialing) in stages.iter().enumerate() {
             let response = ping(&Dialer::between_peers(dialing), &address).await;
             assert_eq!(response.is_ok(), at.abs_diff(other) < 2, "round {other} to round {at}: {response:?}");
         }
@@ -299,19 +299,19 @@ async fn connection_fails_once_peer_secret_is_no_longer_trusted() {
     let (old, new, dir) = (new_secret(), new_secret(), tempfile::tempdir().unwrap());
     let file = dir.path().join("secret");
     std::fs::write(&file, old.line()).unwrap();
-    let own = Security::new(NodeTls::of_secret_file(&file, Vec::new()).unwrap(), Plaintext::Refused);
+    let security = Security::new(NodeTls::of_secret_file(&file, Vec::new()).unwrap(), Plaintext::Refused);
     let peers = start_echo_server(Some(node_security(&old, Plaintext::Refused).port(Protocol::Peers, "peers"))).await;
-    let mut stream = Dialer::between_peers(&own).dial.dial(peers).await.unwrap();
+    let mut stream = Dialer::between_peers(&security).dial.dial(peers).await.unwrap();
     let is_denied =
         |written: io::Result<()>| written.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
     stream.write_all(b"PI").await.unwrap();
 
     // The old secret stays in effect while the file is partially written.
     std::fs::write(&file, "leasehold-").unwrap();
-    assert_eq!(own.tls.secrets(), [old.name()]);
+    assert_eq!(security.tls.secrets(), [old.name()]);
     std::fs::write(&file, format!("{}\n{}\n", new.line(), old.line())).unwrap();
     let read = async |expected: &[String]| {
-        while own.tls.secrets() != expected {
+        while security.tls.secrets() != expected {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

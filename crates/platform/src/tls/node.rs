@@ -235,11 +235,11 @@ impl TlsConfigs {
         name_policy: NamePolicy,
         fixed_time: Option<UnixTime>,
     ) -> Result<Self, rustls::Error> {
-        let (provider, trusts, roots) = (crypto_provider(), describe_roots(&roots), Arc::new(roots));
+        let (provider, trusted_description, roots) = (crypto_provider(), describe_roots(&roots), Arc::new(roots));
         let verifier = || CertificateVerifier {
             provider: Arc::clone(&provider),
             roots: Arc::clone(&roots),
-            trusted_description: trusts.clone(),
+            trusted_description: trusted_description.clone(),
             name_policy,
             fixed_time,
         };
@@ -258,12 +258,12 @@ impl TlsConfigs {
         // Disable session resumption, which would let a node that is no longer trusted skip verification.
         peers.session_storage = Arc::new(NoServerSessionStorage {});
         peers.send_tls13_tickets = 0;
-        let to_peers = ClientConfig::builder_with_provider(Arc::clone(&provider));
-        let to_peers = to_peers.with_safe_default_protocol_versions()?.dangerous();
-        let mut to_peers =
-            to_peers.with_custom_certificate_verifier(Arc::new(verifier())).with_client_cert_resolver(client);
-        to_peers.alpn_protocols = vec![b"h2".to_vec()];
-        to_peers.resumption = Resumption::disabled();
+        let peer_client = ClientConfig::builder_with_provider(Arc::clone(&provider));
+        let peer_client = peer_client.with_safe_default_protocol_versions()?.dangerous();
+        let mut peer_client =
+            peer_client.with_custom_certificate_verifier(Arc::new(verifier())).with_client_cert_resolver(client);
+        peer_client.alpn_protocols = vec![b"h2".to_vec()];
+        peer_client.resumption = Resumption::disabled();
         Ok(Self {
             // Advertise HTTP/2 through ALPN, so that clients that offer both HTTP versions choose it. Some clients
             // reject a server that does not negotiate ALPN.
@@ -272,7 +272,7 @@ impl TlsConfigs {
             http: port(&["http/1.1"], WebPkiClientVerifier::no_client_auth())?,
             redis: port(&[], WebPkiClientVerifier::no_client_auth())?,
             peer_server: Arc::new(peers),
-            peer_client: Arc::new(to_peers),
+            peer_client: Arc::new(peer_client),
             node_verifier,
             issuer: None,
             expires_at_secs: None,

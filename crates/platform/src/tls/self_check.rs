@@ -49,17 +49,17 @@ impl CertificateFiles {
     }
 
     fn explain_error(&self, error: &Error) -> String {
-        use CertificateError as Flaw;
+        use CertificateError as Problem;
         let (path, authority) = (display_path(&self.certificate), display_path(&self.authority));
         match error {
-            Error::InvalidCertificate(Flaw::Expired | Flaw::ExpiredContext { .. }) => format!(
+            Error::InvalidCertificate(Problem::Expired | Problem::ExpiredContext { .. }) => format!(
                 "{path} or a CA in its chain has expired: get a new certificate. If it should still be valid, check \
                  this machine's clock (`date`)"
             ),
-            Error::InvalidCertificate(Flaw::NotValidYet | Flaw::NotValidYetContext { .. }) => {
+            Error::InvalidCertificate(Problem::NotValidYet | Problem::NotValidYetContext { .. }) => {
                 format!("{path} is not valid yet: check this machine's clock (`date`)")
             }
-            Error::InvalidCertificate(Flaw::UnknownIssuer | Flaw::BadSignature) => format!(
+            Error::InvalidCertificate(Problem::UnknownIssuer | Problem::BadSignature) => format!(
                 "{path} was not issued by a CA in {authority}: get a certificate from one of those CAs, or add the \
                  issuing CA to that file on all nodes. Append any intermediate certificates to {path}"
             ),

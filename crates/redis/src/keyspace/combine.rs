@@ -50,10 +50,10 @@ fn merge_change(effect: &mut Effect, key: usize, slot: &KeySlot<'_>) -> Result<(
         {
             Err(slot.rejection("different_values", "is extended with a different TTL than the preceding locks"))
         }
-        (Effect::Extend { keys, unchecked_keys: all, .. }, Change::Extended { unchecked, .. })
-        | (Effect::Release { keys, unchecked_keys: all }, Change::Released { unchecked }) => {
+        (Effect::Extend { keys, unchecked_keys, .. }, Change::Extended { unchecked, .. })
+        | (Effect::Release { keys, unchecked_keys }, Change::Released { unchecked }) => {
             keys.push(key);
-            all.extend(unchecked.then_some(key));
+            unchecked_keys.extend(unchecked.then_some(key));
             Ok(())
         }
         _ => Err(slot.rejection("mixed_effects", MIXED_EFFECTS_MESSAGE)),

@@ -226,8 +226,8 @@ impl Interpreter<'_> {
     }
 
     /// Returns a rejection for a construct on `line` that is outside the supported subset.
-    fn unsupported(&self, line: u32, what: impl std::fmt::Display) -> Abort {
-        Abort::Rejected(super::unsupported(self.sha1, line, what))
+    fn unsupported(&self, line: u32, construct: impl std::fmt::Display) -> Abort {
+        Abort::Rejected(super::unsupported(self.sha1, line, construct))
     }
 
     /// Returns a Lua runtime error, worded as in Redis.

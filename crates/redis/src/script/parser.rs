@@ -47,21 +47,21 @@ impl Parser {
         token
     }
 
-    fn is_at(&self, fixed: &str) -> bool {
-        matches!(self.peek(), Token::Reserved(found) if *found == fixed)
+    fn is_at(&self, reserved: &str) -> bool {
+        matches!(self.peek(), Token::Reserved(found) if *found == reserved)
     }
 
-    fn eat(&mut self, fixed: &str) -> bool {
-        let found = self.is_at(fixed);
+    fn eat(&mut self, reserved: &str) -> bool {
+        let found = self.is_at(reserved);
         self.position += usize::from(found);
         found
     }
 
-    fn expect(&mut self, fixed: &str) -> Result<(), ParseError> {
-        if self.eat(fixed) {
+    fn expect(&mut self, reserved: &str) -> Result<(), ParseError> {
+        if self.eat(reserved) {
             Ok(())
         } else {
-            self.error(format!("expected '{fixed}', found {}", self.describe_token()))
+            self.error(format!("expected '{reserved}', found {}", self.describe_token()))
         }
     }
 
@@ -69,14 +69,14 @@ impl Parser {
         if *self.peek() == Token::End { Ok(()) } else { self.error(self.describe_token()) }
     }
 
-    fn error<T>(&self, what: impl Into<String>) -> Result<T, ParseError> {
-        Err(ParseError { line: self.current_line(), message: what.into() })
+    fn error<T>(&self, message: impl Into<String>) -> Result<T, ParseError> {
+        Err(ParseError { line: self.current_line(), message: message.into() })
     }
 
     /// Describes the next token for an error message.
     fn describe_token(&self) -> String {
         match self.peek() {
-            Token::Reserved(fixed) => format!("'{fixed}'"),
+            Token::Reserved(reserved) => format!("'{reserved}'"),
             Token::Name(name) => format!("'{}'", crate::text::printable(name.as_bytes())),
             Token::String(text) => format!("the string '{}'", crate::text::printable(text)),
             Token::Number(number) => format!("the number {number}"),
@@ -189,7 +189,7 @@ impl Parser {
     }
 
     fn declare(&mut self, name: String) -> Result<usize, ParseError> {
-        self.scopes.declare(name).or_else(|what| self.error(what))
+        self.scopes.declare(name).or_else(|message| self.error(message))
     }
 
     fn parse_if(&mut self) -> Result<StatementKind, ParseError> {

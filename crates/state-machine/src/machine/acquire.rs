@@ -184,7 +184,7 @@ impl StateMachine {
         }
         let delays_max = self.bounds.lock_delays_max;
         let delays = if acquire.lock_delay_ms == 0 { 0 } else { locks };
-        (delays > 0 && *self.tables.lock_delays() + delays > delays_max)
+        (delays > 0 && *self.tables.lock_delay_count() + delays > delays_max)
             .then(|| limit_reached("lock_delays_max", delays_max as u64))
     }
 

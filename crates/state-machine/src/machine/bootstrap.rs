@@ -57,7 +57,7 @@ impl StateMachine {
     }
 
     pub(super) fn grace_period_end(&self) -> Option<LogTime> {
-        self.tables.origin().as_ref()?.grace_period_end
+        self.tables.restore_record().as_ref()?.grace_period_end
     }
 
     /// Returns the remaining grace period in ms of log time: 0 if it has elapsed but the cluster has not opened yet,
@@ -76,6 +76,6 @@ impl StateMachine {
     /// Returns the lost clusters that this cluster replaced.
     #[must_use]
     pub fn replaced_clusters(&self) -> &[ReplacedCluster] {
-        self.tables.origin().as_ref().map_or(&[], |record| &record.replaced_clusters)
+        self.tables.restore_record().as_ref().map_or(&[], |record| &record.replaced_clusters)
     }
 }

@@ -27,8 +27,8 @@ impl StateMachine {
         waiter_max: u64,
         chunk_index: usize,
     ) -> Option<Vec<ContendedLock>> {
-        let numbers = after.map_or(0, |after| after.oldest_waiter)..=waiter_max;
-        let waiters = self.tables.waiters().iter_chunk(chunk_index)?.filter(|(id, _)| numbers.contains(&id.0));
+        let waiter_ids = after.map_or(0, |after| after.oldest_waiter)..=waiter_max;
+        let waiters = self.tables.waiters().iter_chunk(chunk_index)?.filter(|(id, _)| waiter_ids.contains(&id.0));
         let claims = waiters.map(|(_, waiter)| &waiter.claim).filter(|claim| wanted(&claim.namespace));
         let locks = claims.flat_map(|claim| claim.locks.iter().map(|wanted| (&claim.namespace, &wanted.lock)));
         let contended = locks.filter(|(_, lock)| lock.name().starts_with(prefix)).filter_map(|(namespace, lock)| {

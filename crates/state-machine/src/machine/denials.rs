@@ -38,8 +38,8 @@ impl StateMachine {
             (ClientIdentity::Unauthenticated, Operation::Renew(renew)) => {
                 renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
             }
-            (ClientIdentity::Unauthenticated, Operation::RenewSeen(seen)) => {
-                seen.renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
+            (ClientIdentity::Unauthenticated, Operation::RenewSeen(conditional)) => {
+                conditional.renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
             }
             _ => true,
         };

@@ -25,7 +25,7 @@ impl LongestLeaseScan {
     #[must_use]
     pub fn new(state: &StateMachine) -> Self {
         Self {
-            limits_version: Arc::clone(state.tables.limits_in_force()),
+            limits_version: Arc::clone(state.tables.limits_version()),
             next_waiter_chunk: 0,
             next_lease_chunk: 0,
             longest_ms: 0,
@@ -57,7 +57,7 @@ impl LongestLeaseScan {
     /// snapshot was installed during the scan, rescans everything in a single pass.
     #[must_use]
     pub fn finish(self, state: &StateMachine) -> u64 {
-        let is_unchanged = Arc::ptr_eq(&self.limits_version, state.tables.limits_in_force());
+        let is_unchanged = Arc::ptr_eq(&self.limits_version, state.tables.limits_version());
         if is_unchanged { self.longest_ms } else { state.longest_lease_ms() }
     }
 }

@@ -65,7 +65,7 @@ impl StateMachine {
     /// Fails if `namespace` has no overrides yet and the maximum number of namespaces with overrides has been reached.
     fn check_override_capacity(&self, namespace: &str) -> Result<(), Rejection> {
         let max = self.bounds.limited_namespaces_max;
-        if self.tables.own_limits().find(namespace).is_none() && self.tables.own_limits().len() >= max {
+        if self.tables.limit_overrides().find(namespace).is_none() && self.tables.limit_overrides().len() >= max {
             return Err(validate::limit_reached("limited_namespaces_max", max as u64));
         }
         Ok(())

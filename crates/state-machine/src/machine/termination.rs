@@ -52,7 +52,7 @@ impl StateMachine {
         let request = waiter.claim.request;
         let slot = self.tables.requests().find(&request).expect("the request of a waiter is known");
         let attempt = self.tables.requests().row(slot).value.attempt;
-        let names = waiter.claim.locks.iter().map(|wanted| wanted.lock.name().to_owned()).collect();
+        let names = waiter.claim.locks.iter().map(|requested| requested.lock.name().to_owned()).collect();
         let kind = EventKind::WaitEnded { request, attempt, reason, timed_out, names, owner, lease };
         self.emit(waiter.claim.namespace, kind);
         self.end_request(slot, reason, None);

@@ -23,7 +23,7 @@ impl StateMachine {
     #[must_use]
     pub fn all_limit_overrides(&self) -> BTreeMap<String, BTreeMap<Limit, u64>> {
         let overrides_of = |namespace: &Arc<str>| (namespace.to_string(), self.tables.limit_overrides_of(namespace));
-        self.tables.own_limits().keys().map(overrides_of).collect()
+        self.tables.limit_overrides().keys().map(overrides_of).collect()
     }
 
     /// Returns a number greater than every fencing token and lease number issued so far. Used only by tests and
@@ -42,8 +42,8 @@ impl StateMachine {
             usage("cluster_leases_max", tables.leases().len(), bounds.leases_max),
             usage("instances_max", tables.instances().len(), bounds.instances_max),
             usage("requests_max", tables.requests().len(), bounds.requests_max),
-            usage("lock_delays_max", *tables.lock_delays(), bounds.lock_delays_max),
-            usage("limited_namespaces_max", tables.own_limits().len(), bounds.limited_namespaces_max),
+            usage("lock_delays_max", *tables.lock_delay_count(), bounds.lock_delays_max),
+            usage("limited_namespaces_max", tables.limit_overrides().len(), bounds.limited_namespaces_max),
         ]
     }
 

@@ -26,7 +26,7 @@ impl StateMachine {
             waits: tables.waiters().len(),
             locks: tables.locks().len(),
             leases: tables.leases().len(),
-            sessions: *tables.sessions(),
+            sessions: *tables.session_count(),
         }
     }
 

@@ -35,9 +35,9 @@ impl SnapshotReceiver {
         let before = self.received_bytes;
         self.received_bytes += chunk.len() as u64;
         let written = failpoint!("receive::chunk::before").and_then(|()| self.file.write_all(chunk));
-        let steps = |bytes: u64| bytes / SPACE_CHECK_INTERVAL_BYTES;
+        let intervals = |bytes: u64| bytes / SPACE_CHECK_INTERVAL_BYTES;
         let written = written.and_then(|()| {
-            if steps(self.received_bytes) > steps(before) {
+            if intervals(self.received_bytes) > intervals(before) {
                 disk_space::check_reserve(self.file.get_ref(), self.received_bytes)
             } else {
                 Ok(())

@@ -34,7 +34,7 @@ impl Tables {
         grant.slots.lock = self.locks.update_or_insert(lock, |lock| lock.add_holder(token, grant.mode));
         let Row { key: lease, value } = self.leases.row_mut(grant.slots.lease);
         value.grants.push(token);
-        self.lock_delays += usize::from(grant.extras.lock_delay_ms > 0);
+        self.lock_delay_count += usize::from(grant.extras.lock_delay_ms > 0);
         if let Some(actor) = grant.extras.actor() {
             let lease = value.actor_scope(*lease);
             self.actors.entry((lease, actor.into())).or_default().grant_count += 1;
@@ -50,7 +50,7 @@ impl Tables {
         let Row { key: lease, value } = self.leases.row_mut(grant.slots.lease);
         value.grants.remove(token);
         let lease = value.actor_scope(*lease);
-        self.lock_delays -= usize::from(grant.extras.lock_delay_ms > 0);
+        self.lock_delay_count -= usize::from(grant.extras.lock_delay_ms > 0);
         if let Some(actor) = grant.extras.actor() {
             self.update_actor((lease, actor.into()), |actor| actor.grant_count -= 1);
         }

@@ -26,7 +26,7 @@ impl Tables {
         namespace.lease_count += 1;
         if lease.session.is_some() {
             namespace.sessions.insert(*id);
-            self.sessions += 1;
+            self.session_count += 1;
         }
     }
 
@@ -60,7 +60,7 @@ impl Tables {
         self.deadlines.remove(lease.indexed_deadline, ExpiryItem::lease(id));
         if lease.session.is_some() {
             self.namespaces.row_mut(lease.namespace).value.sessions.remove(&id);
-            self.sessions -= 1;
+            self.session_count -= 1;
         }
         self.decrement_lease_count(lease.namespace);
     }

@@ -42,7 +42,7 @@ impl Tables {
         self.deadlines.insert(delay.until, ExpiryItem::Delay(delay.number));
         self.locks.update_or_insert(&lock, |lock| lock.set_delayed(true));
         self.delays_by_number.insert(delay.number, lock);
-        self.lock_delays += 1;
+        self.lock_delay_count += 1;
     }
 
     pub(crate) fn remove_delay(&mut self, lock: &LockKey) {
@@ -51,7 +51,7 @@ impl Tables {
         self.tracker.record_removal(delay.dirty_state, || RowKey::Delay(key), || tail::encode(&delay));
         self.deadlines.remove(delay.until, ExpiryItem::Delay(delay.number));
         self.delays_by_number.remove(&delay.number);
-        self.lock_delays -= 1;
+        self.lock_delay_count -= 1;
         if let Some(slot) = self.locks.find(lock) {
             self.locks.update(slot, |lock| lock.set_delayed(false));
         }

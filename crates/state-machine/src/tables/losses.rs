@@ -49,11 +49,11 @@ impl Losses {
         }
     }
 
-    pub(crate) fn row(&self, sequence: SequenceNumber) -> Option<&(LockKey, LossRecord)> {
+    pub(crate) fn get_by_sequence(&self, sequence: SequenceNumber) -> Option<&(LockKey, LossRecord)> {
         self.by_sequence.get(&sequence)
     }
 
-    pub(super) fn row_mut(&mut self, sequence: SequenceNumber) -> Option<&mut (LockKey, LossRecord)> {
+    pub(super) fn get_by_sequence_mut(&mut self, sequence: SequenceNumber) -> Option<&mut (LockKey, LossRecord)> {
         self.by_sequence.get_mut(&sequence)
     }
 

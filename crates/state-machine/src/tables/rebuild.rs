@@ -196,7 +196,7 @@ impl Tables {
 
     fn check_losses(&self) -> Result<(), RestoreError> {
         let next = self.header.next_sequence;
-        for (lock, loss) in self.losses.sequences().filter_map(|sequence| self.losses.row(sequence)) {
+        for (lock, loss) in self.losses.sequences().filter_map(|sequence| self.losses.get_by_sequence(sequence)) {
             ensure(loss.sequence < next, || format!("loss of {lock:?} has an unallocated number"))?;
             let ended = loss.token.0 < self.header.next_token && !self.grants.contains_key(&loss.token);
             ensure(ended, || format!("loss of {lock:?} refers to token {}, which never ended", loss.token))?;

@@ -178,7 +178,7 @@ impl Tables {
             RowKey::LimitOverrides(namespace) => {
                 self.restore_limit_overrides(namespace, LimitOverrides::Partial(decode_fixed(key, value)?))?
             }
-            RowKey::RestoreRecord => self.origin = Some(decode(key, value)?),
+            RowKey::RestoreRecord => self.restore_record = Some(decode(key, value)?),
             RowKey::Principal(principal_id) => self.access.restore(principal_id, decode_fixed(key, value)?)?,
             RowKey::AccessSettings => self.access.settings = Some(decode_fixed(key, value)?),
             RowKey::LeaseOwner(lease) => drop(self.owners.leases.insert(lease, decode_owner(key, value)?)),

@@ -149,12 +149,12 @@ fn waiters_with_invalid_references_are_rejected() {
         waiter_mut(tables, fixture.waiters[0]).claim.lease = LeaseRequest::Convert { token: fixture.held };
     });
     assert_rejected(no_upgrade, |fixture, tables| {
-        let wanted = waiter_mut(tables, fixture.waiters[2]).claim.locks.clone();
+        let requested = waiter_mut(tables, fixture.waiters[2]).claim.locks.clone();
         let claim = &mut waiter_mut(tables, fixture.waiters[1]).claim;
-        (claim.lease, claim.locks) = (LeaseRequest::Convert { token: fixture.shared[1] }, wanted.clone());
+        (claim.lease, claim.locks) = (LeaseRequest::Convert { token: fixture.shared[1] }, requested.clone());
         // The earlier waiter is accepted as the upgrade, so the later one is rejected.
         let last = fixture.waiters[2];
-        assert!(fixture.waiters[1] < last && waiter_mut(tables, last).claim.locks == wanted);
+        assert!(fixture.waiters[1] < last && waiter_mut(tables, last).claim.locks == requested);
     });
 }
 
@@ -199,28 +199,28 @@ type LeaseEndMutation = fn(&mut [(LeaseId, LeaseEnd)]);
 #[test]
 fn inconsistent_end_records_and_lock_delays_are_rejected() {
     let loss_record = "loss record";
-    let ages = |tables: &Tables| tables.losses.sequences().collect::<Vec<SequenceNumber>>();
+    let sequences = |tables: &Tables| tables.losses.sequences().collect::<Vec<SequenceNumber>>();
     assert_rejected(loss_record, |_, tables| {
-        let first = ages(tables)[0];
-        tables.losses.row_mut(first).unwrap().1.sequence += 1;
+        let first = sequences(tables)[0];
+        tables.losses.get_by_sequence_mut(first).unwrap().1.sequence += 1;
     });
     assert_rejected(loss_record, |_, tables| {
-        let ages = ages(tables);
-        let token = tables.losses.row(ages[0]).unwrap().1.token;
-        tables.losses.row_mut(ages[1]).unwrap().1.token = token;
+        let sequences = sequences(tables);
+        let token = tables.losses.get_by_sequence(sequences[0]).unwrap().1.token;
+        tables.losses.get_by_sequence_mut(sequences[1]).unwrap().1.token = token;
     });
     assert_rejected(loss_record, |_, tables| {
-        let ages = ages(tables);
-        let lock = tables.losses.row(ages[0]).unwrap().0.clone();
-        tables.losses.row_mut(ages[1]).unwrap().0 = lock;
+        let sequences = sequences(tables);
+        let lock = tables.losses.get_by_sequence(sequences[0]).unwrap().0.clone();
+        tables.losses.get_by_sequence_mut(sequences[1]).unwrap().0 = lock;
     });
     for token in [
         |fixture: &Fixture, _: &Tables| fixture.held,
         |_: &Fixture, tables: &Tables| FencingToken(tables.header.next_token),
     ] {
         assert_rejected("which never ended", |fixture, tables| {
-            let (token, first) = (token(fixture, tables), ages(tables)[0]);
-            tables.losses.row_mut(first).unwrap().1.token = token;
+            let (token, first) = (token(fixture, tables), sequences(tables)[0]);
+            tables.losses.get_by_sequence_mut(first).unwrap().1.token = token;
         });
     }
     for lease in [
@@ -259,8 +259,8 @@ fn derived_state(tables: &Tables) -> String {
     let namespaces =
         tables.namespaces.iter().map(|(name, namespace)| (name, namespace.lease_count, &namespace.sessions));
     let namespaces: Vec<_> = namespaces.collect();
-    let Tables { actors, lock_delays, delays_by_number, .. } = tables;
-    format!("{namespaces:?} {actors:?} {lock_delays} {delays_by_number:?}")
+    let Tables { actors, lock_delay_count, delays_by_number, .. } = tables;
+    format!("{namespaces:?} {actors:?} {lock_delay_count} {delays_by_number:?}")
 }
 
 /// A leaked index entry would go unnoticed in responses for a long time, and a restart would remove it.
@@ -296,7 +296,7 @@ fn ended_grants_and_waits_leave_no_index_entries() {
     log.tick(400_000);
     let tables = log.machine.tables();
     assert!(
-        tables.actors.is_empty() && tables.namespaces.len() == 0 && tables.lock_delays == 0,
+        tables.actors.is_empty() && tables.namespaces.len() == 0 && tables.lock_delay_count == 0,
         "{}",
         derived_state(tables)
     );

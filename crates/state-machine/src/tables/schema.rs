@@ -59,8 +59,8 @@ pub(crate) struct Tables {
     pub(super) released_leases: Bitmap<u64>,
     pub(super) released_tokens: Bitmap<ReleasedTokensKey>,
     pub(super) delays: Table<LockKey, LockDelay>,
-    pub(super) own_limits: Table<Arc<str>, LimitOverridesRow>,
-    pub(super) origin: Option<RestoreRecord>,
+    pub(super) limit_overrides: Table<Arc<str>, LimitOverridesRow>,
+    pub(super) restore_record: Option<RestoreRecord>,
     pub(super) access: AccessTable,
     pub(super) owners: Owners,
 
@@ -72,13 +72,13 @@ pub(crate) struct Tables {
     pub(super) deadlines: DeadlineIndex,
     pub(super) delays_by_number: BTreeMap<u64, LockKey>,
     /// Number of active lock delays, plus those that grants and waiters may cause.
-    pub(super) lock_delays: usize,
+    pub(super) lock_delay_count: usize,
     /// Number of leases that are sessions.
-    pub(super) sessions: usize,
+    pub(super) session_count: usize,
     pub(super) actors: BTreeMap<Actor, ActorUsage>,
     pub(super) owner_interner: StringInterner,
     /// Identifies the current limits by pointer. Replaced whenever limits change, and distinct for each state machine.
-    pub(super) limits_in_force: Arc<()>,
+    pub(super) limits_version: Arc<()>,
     pub(super) tracker: ChangeTracker,
 }
 
@@ -101,18 +101,18 @@ impl Tables {
         instances: Table<u64, ClientInstance>,
         losses: Losses,
         delays: Table<LockKey, LockDelay>,
-        own_limits: Table<Arc<str>, LimitOverridesRow>,
-        origin: Option<RestoreRecord>,
+        limit_overrides: Table<Arc<str>, LimitOverridesRow>,
+        restore_record: Option<RestoreRecord>,
         access: AccessTable,
         owners: Owners,
         namespaces: Namespaces,
         locks: Locks,
         deadlines: DeadlineIndex,
         delays_by_number: BTreeMap<u64, LockKey>,
-        lock_delays: usize,
-        sessions: usize,
+        lock_delay_count: usize,
+        session_count: usize,
         actors: BTreeMap<Actor, ActorUsage>,
-        limits_in_force: Arc<()>,
+        limits_version: Arc<()>,
     }
 
     /// The header is re-encoded for every hash, so changes to it need not be tracked.

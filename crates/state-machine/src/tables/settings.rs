@@ -20,10 +20,10 @@ impl Tables {
     pub(crate) fn limits(&self, namespace: &str) -> Cow<'_, Limits> {
         let cluster = &self.header.limits;
         // Fast path for the common case. Each acquire calls this several times.
-        if self.own_limits.len() == 0 {
+        if self.limit_overrides.len() == 0 {
             return Cow::Borrowed(cluster);
         }
-        match self.own_limits.find(namespace).map(|slot| &self.own_limits.value_at(slot).overrides) {
+        match self.limit_overrides.find(namespace).map(|slot| &self.limit_overrides.value_at(slot).overrides) {
             None => Cow::Borrowed(cluster),
             Some(LimitOverrides::All(limits)) => Cow::Borrowed(limits),
             Some(LimitOverrides::Partial(overrides)) => {
@@ -35,7 +35,7 @@ impl Tables {
     }
 
     pub(crate) fn limit_overrides_of(&self, namespace: &str) -> BTreeMap<Limit, u64> {
-        match self.own_limits.find(namespace).map(|slot| &self.own_limits.value_at(slot).overrides) {
+        match self.limit_overrides.find(namespace).map(|slot| &self.limit_overrides.value_at(slot).overrides) {
             None => BTreeMap::new(),
             Some(LimitOverrides::All(limits)) => {
                 Limit::ALL.into_iter().map(|limit| (limit, limit.get(limits))).collect()
@@ -47,23 +47,23 @@ impl Tables {
     /// Replaces a namespace's overrides. With `None`, the namespace inherits all limits from the cluster.
     pub(crate) fn set_limit_overrides(&mut self, namespace: &str, overrides: Option<LimitOverrides>) {
         let namespace = self.intern_namespace(namespace);
-        let found = self.own_limits.find(&*namespace);
+        let found = self.limit_overrides.find(&*namespace);
         match (found, overrides) {
             (Some(slot), Some(overrides))
-                if discriminant(&overrides) == discriminant(&self.own_limits.value_at(slot).overrides) =>
+                if discriminant(&overrides) == discriminant(&self.limit_overrides.value_at(slot).overrides) =>
             {
-                let LimitOverridesRow { overrides: old, dirty_state } = &mut self.own_limits.row_mut(slot).value;
+                let LimitOverridesRow { overrides: old, dirty_state } = &mut self.limit_overrides.row_mut(slot).value;
                 *dirty_state = self.tracker.record_update(*dirty_state, || old.row_key(namespace), || old.encode());
                 *old = overrides;
             }
             (found, overrides) => {
                 if let Some(slot) = found {
-                    let LimitOverridesRow { overrides: old, dirty_state } = self.own_limits.remove_at(slot).value;
+                    let LimitOverridesRow { overrides: old, dirty_state } = self.limit_overrides.remove_at(slot).value;
                     self.tracker.record_removal(dirty_state, || old.row_key(namespace.clone()), || old.encode());
                 }
                 if let Some(overrides) = overrides {
                     let dirty_state = self.tracker.record_insert(overrides.row_key(namespace.clone()));
-                    self.own_limits.insert_new(namespace, LimitOverridesRow { overrides, dirty_state });
+                    self.limit_overrides.insert_new(namespace, LimitOverridesRow { overrides, dirty_state });
                 }
             }
         }
@@ -76,17 +76,17 @@ impl Tables {
         overrides: LimitOverrides,
     ) -> Result<(), RestoreError> {
         if matches!(&overrides, LimitOverrides::Partial(overrides) if overrides.is_empty())
-            || self.own_limits.contains_key(&namespace)
+            || self.limit_overrides.contains_key(&namespace)
         {
             return Err(inconsistent(format!("the limits of namespace {namespace:?} are empty or duplicated")));
         }
-        self.own_limits.insert_new(namespace, LimitOverridesRow { overrides, dirty_state: DirtyState::default() });
+        self.limit_overrides.insert_new(namespace, LimitOverridesRow { overrides, dirty_state: DirtyState::default() });
         Ok(())
     }
 
     /// Signals to [`crate::LongestLeaseScan`] that the limits have changed.
     pub(crate) fn bump_limits_version(&mut self) {
-        self.limits_in_force = Arc::default();
+        self.limits_version = Arc::default();
     }
 
     pub(crate) fn set_token_required(&mut self, required: bool) {
@@ -121,12 +121,13 @@ impl Tables {
 
     pub(crate) fn set_restore_record(&mut self, grace_period_end: LogTime, replaced_clusters: Vec<ReplacedCluster>) {
         let dirty_state = self.tracker.record_insert(RowKey::RestoreRecord);
-        self.origin = Some(RestoreRecord { grace_period_end: Some(grace_period_end), replaced_clusters, dirty_state });
+        self.restore_record =
+            Some(RestoreRecord { grace_period_end: Some(grace_period_end), replaced_clusters, dirty_state });
     }
 
     /// Moves the end of the grace period. `None` ends it.
     pub(crate) fn set_grace_period_end(&mut self, until: Option<LogTime>) {
-        let record = self.origin.as_mut().expect("a cluster in its quiet time has an origin");
+        let record = self.restore_record.as_mut().expect("a cluster in its quiet time has an origin");
         record.dirty_state =
             self.tracker.record_update(record.dirty_state, || RowKey::RestoreRecord, || tail::encode(&*record));
         record.grace_period_end = until;

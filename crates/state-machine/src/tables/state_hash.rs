@@ -18,7 +18,7 @@ impl Tables {
     pub(crate) fn encode_row(&self, key: &RowKey) -> Option<Vec<u8>> {
         match key {
             RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
-                let overrides = &self.own_limits.get(namespace)?.overrides;
+                let overrides = &self.limit_overrides.get(namespace)?.overrides;
                 // The namespace may have switched to the other kind of row.
                 (overrides.row_key(namespace.clone()) == *key).then(|| overrides.encode())
             }
@@ -30,12 +30,12 @@ impl Tables {
             RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
             RowKey::Request(id) => self.requests.get(id).map(|request| request.encode(self.shared_details.get(id))),
             RowKey::Instance(client) => self.instances.get(client).map(tail::encode),
-            RowKey::Loss(sequence) => self.losses.row(*sequence).map(tail::encode),
+            RowKey::Loss(sequence) => self.losses.get_by_sequence(*sequence).map(tail::encode),
             RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.ends)),
             RowKey::Delay(lock) => self.delays.get(lock).map(tail::encode),
             RowKey::ReleasedLeases(row) => self.released_leases.0.get(row).map(|row| codec::encode(&row.bits)),
             RowKey::ReleasedTokens(row) => self.released_tokens.0.get(row).map(|row| codec::encode(&row.bits)),
-            RowKey::RestoreRecord => self.origin.as_ref().map(tail::encode),
+            RowKey::RestoreRecord => self.restore_record.as_ref().map(tail::encode),
             RowKey::Principal(principal_id) => self.access.get(*principal_id).map(codec::encode),
             RowKey::AccessSettings => self.access.settings.as_ref().map(codec::encode),
             RowKey::LeaseOwner(lease) => self.owners.leases.get(lease).map(|owner| codec::encode(&owner.principal_id)),
@@ -48,7 +48,7 @@ impl Tables {
     fn dirty_state_mut(&mut self, key: &RowKey) -> Option<&mut DirtyState> {
         Some(match key {
             RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
-                let found = self.own_limits.get_mut(namespace)?;
+                let found = self.limit_overrides.get_mut(namespace)?;
                 if found.overrides.row_key(namespace.clone()) != *key {
                     return None;
                 }
@@ -59,12 +59,12 @@ impl Tables {
             RowKey::Waiter(waiter) => &mut self.waiters.get_mut(waiter)?.dirty_state,
             RowKey::Request(request) => &mut self.requests.get_mut(request)?.dirty_state,
             RowKey::Instance(client) => &mut self.instances.get_mut(client)?.dirty_state,
-            RowKey::Loss(sequence) => &mut self.losses.row_mut(*sequence)?.1.dirty_state,
+            RowKey::Loss(sequence) => &mut self.losses.get_by_sequence_mut(*sequence)?.1.dirty_state,
             RowKey::LeaseEnds(chunk) => &mut self.lease_ends.chunk_mut(*chunk)?.dirty_state,
             RowKey::Delay(lock) => &mut self.delays.get_mut(lock)?.dirty_state,
             RowKey::ReleasedLeases(row) => &mut self.released_leases.0.get_mut(row)?.dirty_state,
             RowKey::ReleasedTokens(row) => &mut self.released_tokens.0.get_mut(row)?.dirty_state,
-            RowKey::RestoreRecord => &mut self.origin.as_mut()?.dirty_state,
+            RowKey::RestoreRecord => &mut self.restore_record.as_mut()?.dirty_state,
             RowKey::Principal(principal_id) => &mut self.access.entries.get_mut(principal_id)?.dirty_state,
             RowKey::AccessSettings => &mut self.access.settings.as_mut()?.dirty_state,
             RowKey::LeaseOwner(lease) => &mut self.owners.leases.get_mut(lease)?.dirty_state,
@@ -123,7 +123,7 @@ impl Tables {
     }
 
     fn limit_override_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
-        self.own_limits.iter().map(|(namespace, found)| found.overrides.row_key(namespace.clone()))
+        self.limit_overrides.iter().map(|(namespace, found)| found.overrides.row_key(namespace.clone()))
     }
 
     /// Iterates over all row keys except the header's, in ascending order.
@@ -141,7 +141,7 @@ impl Tables {
             .chain(self.released_leases.0.keys().copied().map(RowKey::ReleasedLeases))
             .chain(self.limit_override_keys().filter(|key| matches!(key, RowKey::LimitOverrides(_))))
             .chain(self.released_tokens.0.keys().copied().map(RowKey::ReleasedTokens))
-            .chain(self.origin.iter().map(|_| RowKey::RestoreRecord))
+            .chain(self.restore_record.iter().map(|_| RowKey::RestoreRecord))
             .chain(self.access.iter().map(|(principal_id, _)| RowKey::Principal(principal_id)))
             .chain(self.access.settings.iter().map(|_| RowKey::AccessSettings))
             .chain(self.owners.leases.keys().copied().map(RowKey::LeaseOwner))

@@ -25,7 +25,7 @@ impl Tables {
         for requested in &claim.locks {
             self.locks.update_or_insert(&requested.lock, |lock| lock.enqueue(id, requested.mode, upgrade));
         }
-        self.lock_delays += claim.lock_delay_count();
+        self.lock_delay_count += claim.lock_delay_count();
         match claim.lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => {
                 let namespace = self.find_or_insert_namespace(&claim.namespace);
@@ -123,7 +123,7 @@ impl Tables {
                 actor.waits.remove(&id);
             });
         }
-        self.lock_delays -= claim.lock_delay_count();
+        self.lock_delay_count -= claim.lock_delay_count();
         match claim.lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => {
                 let namespace = self.find_namespace(&claim.namespace);

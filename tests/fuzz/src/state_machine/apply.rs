@@ -5,7 +5,7 @@ use leasehold_state_machine::{Batch, Bounds, Effects, EventKind, LeaderStamp, co
 
 use super::generate::{self, CommandHistory};
 use super::invariants::CheckedMachine;
-use crate::draw::Choices;
+use crate::choices::Choices;
 
 /// Maximum number of entries per input.
 const ENTRIES_MAX: usize = 24;

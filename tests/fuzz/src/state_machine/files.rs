@@ -9,7 +9,7 @@ use leasehold_state_machine::storage::files::{read_record, write_record};
 use leasehold_state_machine::storage::{SnapshotError, SnapshotFile, SnapshotReceiver};
 
 use super::rows;
-use crate::draw::Choices;
+use crate::choices::Choices;
 
 const MAGIC: [u8; 8] = *b"LHIDENT\n";
 const VERSION: u8 = 1;

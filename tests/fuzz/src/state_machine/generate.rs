@@ -10,7 +10,7 @@ use leasehold_state_machine::{
     Release, Renew, RenewLease, RequestId, Role, SetLevel, SetLimits, SetValue, ShortenGracePeriod, TokenHash, Wait,
 };
 
-use crate::draw::Choices;
+use crate::choices::Choices;
 
 pub const NAMESPACES: [&str; 2] = ["n", "m"];
 const LOCK_NAMES: [&str; 5] = ["a", "b", "c", "d", "é"];

@@ -8,7 +8,7 @@ use leasehold_state_machine::{
 };
 
 use super::apply;
-use crate::draw::Choices;
+use crate::choices::Choices;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 

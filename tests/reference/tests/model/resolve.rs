@@ -283,10 +283,11 @@ impl StepResolver {
                 } else if sessions.is_empty() {
                     (LeaseRequest::Own { ttl_ms: 1_000 }, None, true)
                 } else {
-                    let any = *open_session_index.get(&sessions);
-                    namespace =
-                        model.open_session_command(any).map_or(namespace, |existing| existing.namespace.clone());
-                    (LeaseRequest::Session { session: any }, step.actor, *sets_owner)
+                    let open_session = *open_session_index.get(&sessions);
+                    namespace = model
+                        .open_session_command(open_session)
+                        .map_or(namespace, |existing| existing.namespace.clone());
+                    (LeaseRequest::Session { session: open_session }, step.actor, *sets_owner)
                 }
             }
         };

@@ -103,12 +103,12 @@ fn step_strategy() -> impl Strategy<Value = Step> {
     let mutation = || prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
     let convert =
         (client(), token(), invalid_conversion_mode(), wait_ms(), low_water_mark_distance(), actor(), mutation())
-            .prop_map(|(client, token, invalid_mode, wait_ms, lowest, actor, mutation)| Step::Convert {
+            .prop_map(|(client, token, invalid_mode, wait_ms, mark_distance, actor, mutation)| Step::Convert {
                 client,
                 token,
                 invalid_mode,
                 wait_ms,
-                low_water_mark_distance: lowest,
+                low_water_mark_distance: mark_distance,
                 actor,
                 mutation,
             });
@@ -120,11 +120,11 @@ fn step_strategy() -> impl Strategy<Value = Step> {
         low_water_mark_distance(),
         prop::bool::weighted(0.05),
     )
-        .prop_map(|(nth_last, attempt_delta, wait_ms, lowest, change_body)| Step::OtherAttempt {
+        .prop_map(|(nth_last, attempt_delta, wait_ms, mark_distance, change_body)| Step::OtherAttempt {
             nth_last,
             attempt_delta,
             wait_ms,
-            low_water_mark_distance: lowest,
+            low_water_mark_distance: mark_distance,
             change_body,
         });
     let release = (
@@ -214,14 +214,14 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
         (low_water_mark_distance(), actor(), lock_delay_ms, value, mutation),
     )
         .prop_map(
-            |((client, namespace, locks, lease, wait_ms), (lowest, actor, lock_delay_ms, value, mutation))| {
+            |((client, namespace, locks, lease, wait_ms), (mark_distance, actor, lock_delay_ms, value, mutation))| {
                 AcquireSpec {
                     client,
                     namespace,
                     locks,
                     lease,
                     wait_ms,
-                    low_water_mark_distance: lowest,
+                    low_water_mark_distance: mark_distance,
                     actor,
                     lock_delay_ms,
                     value,

@@ -42,7 +42,7 @@ pub struct ClientSettings {
     /// The `chaos` subcommand, with its arguments, that runs the client.
     pub subcommand_args: Vec<String>,
     /// See [`WorkloadOptions::sends_duplicates`](crate::workload::WorkloadOptions::sends_duplicates).
-    pub send_duplicates: bool,
+    pub sends_duplicates: bool,
     pub uses_access_tokens: bool,
 }
 
@@ -140,10 +140,10 @@ impl ClientProcess {
         self.incarnation += 1;
         self.earlier_grant_count = self.grant_count();
         self.grant_count = Arc::default();
-        let mut words = self.command_prefix.clone();
-        words.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
-        words.push(std::env::current_exe()?.display().to_string());
-        words.extend(settings.subcommand_args.iter().cloned());
+        let mut argv = self.command_prefix.clone();
+        argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
+        argv.push(std::env::current_exe()?.display().to_string());
+        argv.extend(settings.subcommand_args.iter().cloned());
         for (name, value) in [
             ("--endpoints", settings.endpoints.clone()),
             ("--journal", journal.display().to_string()),
@@ -152,21 +152,21 @@ impl ClientProcess {
             ("--locks", settings.locks.to_string()),
             ("--seed", (settings.seed ^ u64::from(first_worker)).to_string()),
         ] {
-            words.extend([name.to_owned(), value]);
+            argv.extend([name.to_owned(), value]);
         }
-        words.extend((!settings.send_duplicates).then(|| "--no-copies".to_owned()));
+        argv.extend((!settings.sends_duplicates).then(|| "--no-copies".to_owned()));
         if settings.uses_access_tokens {
-            words.extend(principals::client_auth_args(&settings.dir, self.number));
+            argv.extend(principals::client_auth_args(&settings.dir, self.number));
         }
         let log = settings.dir.join(format!("client-{}.log", self.number));
         let stderr_log = File::options().create(true).append(true).open(log)?;
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr_log);
-        let mut child = command.spawn().with_context(|| format!("{} does not start", words[0]))?;
+        let mut command = Command::new(&argv[0]);
+        command.args(&argv[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr_log);
+        let mut child = command.spawn().with_context(|| format!("{} does not start", argv[0]))?;
         self.stdin = child.stdin.take();
         if let Some(stdout) = child.stdout.take() {
-            let (number, granted, words) = (self.number, self.grant_count.clone(), self.phase_events.clone());
-            let listen = move || read_client_output(number, BufReader::new(stdout), &granted, &words);
+            let (number, granted, argv) = (self.number, self.grant_count.clone(), self.phase_events.clone());
+            let listen = move || read_client_output(number, BufReader::new(stdout), &granted, &argv);
             std::thread::Builder::new().name(format!("client-{number}")).spawn(listen)?;
         }
         self.child = Some(child);

@@ -96,9 +96,9 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
         client_options.owner = format!("worker-{number}");
         client_options.session_ttl = options.session_ttl;
         client_options.observer = Some(observer);
-        let (options, is_foreign) = (options.clone(), is_raw_grpc_client(number - args.first_worker));
+        let (options, is_raw_grpc) = (options.clone(), is_raw_grpc_client(number - args.first_worker));
         async move {
-            if is_foreign {
+            if is_raw_grpc {
                 return run_raw_grpc_client(number, &client_options, &options, Arc::new(journal), stop).await;
             }
             let connected = connect_with_retry(&stop, || Client::connect(client_options.clone())).await;
@@ -114,14 +114,14 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
 /// Contends for locks, in the same way on every target, until the driver requests a stop.
 pub async fn run_compete_workload(target: TargetName, args: ClientArgs) -> Result<()> {
     run_workers(&args, |number, observer, _, stop| {
-        let (endpoints, habits, seed) = (args.endpoints.clone(), comparison_profile(args.locks), args.seed);
+        let (endpoints, profile, seed) = (args.endpoints.clone(), comparison_profile(args.locks), args.seed);
         async move {
             match target {
                 TargetName::Leasehold => {
-                    run_competitor::<LeaseholdLocker>(&endpoints, number, habits, seed, observer, stop).await;
+                    run_competitor::<LeaseholdLocker>(&endpoints, number, profile, seed, observer, stop).await;
                 }
                 TargetName::Etcd => {
-                    run_competitor::<EtcdLocker>(&endpoints, number, habits, seed, observer, stop).await;
+                    run_competitor::<EtcdLocker>(&endpoints, number, profile, seed, observer, stop).await;
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_client::{CancellationToken, Observer};
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -103,9 +103,9 @@ impl<L: Locker> Competitor<L> {
                 let grants = vec![v1::Grant { name: name.clone(), token, ..Default::default() }];
                 let granted =
                     v1::Granted { lease: lease.clone(), grants, ttl_ms: to_millis(ttl), ..Default::default() };
-                (acquire_response(Acquired::Granted(granted)), Some(RecordedHold { handle, name, lease, token }))
+                (acquire_response(AcquireResult::Granted(granted)), Some(RecordedHold { handle, name, lease, token }))
             }
-            Ok(None) => (acquire_response(Acquired::WaitEnded(v1::WaitEnded::default())), None),
+            Ok(None) => (acquire_response(AcquireResult::WaitEnded(v1::WaitEnded::default())), None),
             Err(error) => (unknown_outcome_response(&error), None),
         };
         self.observer.answered(number, &response);
@@ -173,7 +173,7 @@ fn to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn acquire_response(result: Acquired) -> Answer {
+fn acquire_response(result: AcquireResult) -> Answer {
     Answer::Acquire(v1::AcquireResponse { result: Some(result) })
 }
 

@@ -136,7 +136,7 @@ fn sample_loop(samples: &Mutex<ContentionSamples>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         let slept_at = Moment::now();
         std::thread::sleep(PROBE_SLEEP);
-        let wakeup_delays = slept_at.elapsed().saturating_sub(PROBE_SLEEP);
+        let wakeup_delay = slept_at.elapsed().saturating_sub(PROBE_SLEEP);
         let mut stolen_time = Duration::ZERO;
         if before.0.elapsed() >= SAMPLE_INTERVAL {
             let now = (Moment::now(), CpuUsage::read().ok());
@@ -146,7 +146,7 @@ fn sample_loop(samples: &Mutex<ContentionSamples>, stop: &AtomicBool) {
             before = now;
         }
         let mut samples = samples.lock().unwrap_or_else(PoisonError::into_inner);
-        samples.wakeup_delays.push(wakeup_delays);
+        samples.wakeup_delays.push(wakeup_delay);
         samples.stolen_time += stolen_time;
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use leasehold_client::Observer;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use tokio::time::sleep;
 
@@ -145,7 +145,7 @@ impl Observer for JournalObserver {
     fn answered(&self, number: u64, answer: &Answer) {
         self.journal.record_response(self.worker, number, answer);
         let ttl_ms = self.pending_ttls.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
-        if let Answer::Acquire(v1::AcquireResponse { result: Some(Acquired::Granted(granted)) }) = answer {
+        if let Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)) }) = answer {
             self.tracker.record_grant(granted, ttl_ms);
         }
     }

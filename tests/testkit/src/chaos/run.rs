@@ -138,7 +138,7 @@ async fn run_to_completion(
     let (capabilities, target_name, cpu_contention) =
         (testbed.capabilities.clone(), testbed.target.display_name(), testbed.contention_monitor.stats());
     drop(testbed);
-    let phases = PhaseTimeline::from_records(&verdict.evidence.history.records);
+    let phases = PhaseTimeline::from_records(&verdict.checker_input.history.records);
     let coverage = verify::compute_coverage(&plan_outcome.faults, &phases);
     let input = ReportInput {
         target_name,

@@ -101,14 +101,14 @@ impl Testbed {
                 disks.push(Disk::create(&settings.dir, &format!("n{id}"), settings.disk_bytes)?);
             }
         }
-        let places = node_specs(settings, &network, has_dns, &disks)?;
+        let specs = node_specs(settings, &network, has_dns, &disks)?;
         let mut nodes = Vec::new();
-        for spec in &places {
+        for spec in &specs {
             nodes.push(build_node(spec, settings, &network, &capabilities)?);
         }
         let (phase_sender, phase_events) = mpsc::channel(PHASE_EVENTS_MAX);
         let client_settings = ClientSettings {
-            endpoints: places
+            endpoints: specs
                 .iter()
                 .map(|spec| format!("{}:{}", spec.hostname, spec.client_port))
                 .collect::<Vec<_>>()
@@ -118,7 +118,7 @@ impl Testbed {
             seed: settings.seed,
             dir: settings.dir.clone(),
             subcommand_args: settings.workload.client_subcommand(target.name()),
-            send_duplicates: !settings.start_at_first_level,
+            sends_duplicates: !settings.start_at_first_level,
             uses_access_tokens: settings.workload == WorkloadKind::Tokens,
         };
         let client = |number| {
@@ -130,7 +130,7 @@ impl Testbed {
             )
         };
         let clients = (1..=settings.clients).map(client).collect();
-        let leader_monitor = LeaderMonitor::start(&target, &places);
+        let leader_monitor = LeaderMonitor::start(&target, &specs);
         let contention_monitor = ContentionMonitor::start()?;
         let mut testbed = Self {
             clients,
@@ -153,7 +153,7 @@ impl Testbed {
         anyhow::ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
         if settings.workload == WorkloadKind::Tokens {
             let (dir, clients) = (&settings.dir, settings.clients);
-            testbed.principals = Some(ClientPrincipals::provision(&*testbed.target, &places, dir, clients).await?);
+            testbed.principals = Some(ClientPrincipals::provision(&*testbed.target, &specs, dir, clients).await?);
         }
         for client in &mut testbed.clients {
             client.start()?;

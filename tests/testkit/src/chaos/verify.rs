@@ -20,7 +20,7 @@ use super::resource;
 use super::run::RunOptions;
 use super::testbed::Testbed;
 use crate::checker::{
-    CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_guarded, check_progress,
+    CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_fencing, check_progress,
 };
 use crate::clock::Moment;
 use crate::dump::NodeLog;
@@ -40,7 +40,7 @@ const EXPIRY_SLACK: Duration = Duration::from_secs(4);
 /// The result of verifying a run.
 #[derive(Debug)]
 pub(super) struct ChaosVerdict {
-    pub(super) evidence: CheckerInput,
+    pub(super) checker_input: CheckerInput,
     pub(super) report: Report,
     /// Violations found outside the checker.
     pub(super) violations: Vec<String>,
@@ -85,21 +85,21 @@ pub(super) async fn verify_run(
         Vec::new()
     });
     update_final_states_from_logs(&mut final_states, &nodes);
-    let ending =
+    let recovery =
         Recovery { healed_at: deadline.started_at(), converged_at, time_limit, new_grants, nodes: final_states };
     let history = History { records: read_journals(&options.dir)?, faults: outages_of(outcome) };
     let scaled_ms = |slack: Duration| {
         u64::try_from(slack.mul_f64(testbed.contention_monitor.slowdown_factor()).as_millis()).unwrap_or(u64::MAX)
     };
-    let told_slack = Duration::from_millis(TimingBounds::default().notification_slack_ms);
-    let (expiry_slack_ms, notification_slack_ms) = (scaled_ms(EXPIRY_SLACK), scaled_ms(told_slack));
+    let notification_slack = Duration::from_millis(TimingBounds::default().notification_slack_ms);
+    let (expiry_slack_ms, notification_slack_ms) = (scaled_ms(EXPIRY_SLACK), scaled_ms(notification_slack));
     let bounds = TimingBounds { expiry_slack_ms, notification_slack_ms, ..TimingBounds::default() };
-    let (evidence, mut report, exclusion) = check_workload(options.workload, history, nodes, bounds);
-    check_progress(&ending, &mut report);
+    let (checker_input, mut report, exclusion) = check_workload(options.workload, history, nodes, bounds);
+    check_progress(&recovery, &mut report);
     let resources = resource::replay_log(&resource::log_path(&options.dir))?;
     let mut unguarded_lost_updates = 0;
     for (lock, pair) in &resources {
-        check_guarded(lock, &pair.guarded, &mut report);
+        check_fencing(lock, &pair.guarded, &mut report);
         unguarded_lost_updates += pair.unguarded.lost_updates();
     }
     if let Some(exclusion) = exclusion.as_ref().filter(|exclusion| !exclusion.is_clean()) {
@@ -108,7 +108,7 @@ pub(super) async fn verify_run(
     }
     let converged_at = has_converged.then(|| converged_at.since(deadline.started_at()));
     Ok(ChaosVerdict {
-        evidence,
+        checker_input,
         report,
         violations,
         time_to_converge: converged_at,
@@ -144,16 +144,16 @@ fn check_workload(
 ) -> (CheckerInput, Report, Option<mutual_exclusion::ExclusionVerdict>) {
     match workload {
         WorkloadKind::Everything | WorkloadKind::Tokens => {
-            let evidence = CheckerInput { history, node_logs, bounds };
-            let report = check(&evidence);
-            (evidence, report, None)
+            let checker_input = CheckerInput { history, node_logs, bounds };
+            let report = check(&checker_input);
+            (checker_input, report, None)
         }
         WorkloadKind::Compete => {
-            let mut evidence = CheckerInput { history: History::default(), node_logs, bounds };
-            let report = check(&evidence);
+            let mut checker_input = CheckerInput { history: History::default(), node_logs, bounds };
+            let report = check(&checker_input);
             let exclusion = mutual_exclusion::ExclusionVerdict::from_records(&history.records);
-            evidence.history = history;
-            (evidence, report, Some(exclusion))
+            checker_input.history = history;
+            (checker_input, report, Some(exclusion))
         }
     }
 }

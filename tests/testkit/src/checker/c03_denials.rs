@@ -32,7 +32,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         }
     }
     for record in facts.records {
-        let (Call::Acquire(acquire), Response::Held, Some(complete)) =
+        let (Call::Acquire(acquire), Response::Held, Some(completed_at)) =
             (&record.call, &record.response, record.completed_at)
         else {
             continue;
@@ -42,11 +42,11 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             continue;
         }
         let lock_intervals = busy.get(&*record.lock).map_or(&[][..], Vec::as_slice);
-        let begun = lock_intervals.partition_point(|(begin, _)| *begin <= complete);
+        let begun = lock_intervals.partition_point(|(begin, _)| *begin <= completed_at);
         let held = begun.checked_sub(1).is_some_and(|last| lock_intervals[last].1 >= record.invoked_at);
         report.check(C3, held, || {
             format!(
-                "{}: a try from {} to {complete} was told held, and nobody held it then",
+                "{}: a try from {} to {completed_at} was told held, and nobody held it then",
                 record.lock, record.invoked_at
             )
         });
@@ -117,9 +117,9 @@ fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
         if let Some(at) = earliest.get(&*record.lock) {
             superseded.insert(*token, *at);
         }
-        if let (Mode::Exclusive, Some(complete)) = (mode, record.completed_at) {
-            let at = earliest.entry(&record.lock).or_insert(complete);
-            *at = (*at).min(complete);
+        if let (Mode::Exclusive, Some(completed_at)) = (mode, record.completed_at) {
+            let at = earliest.entry(&record.lock).or_insert(completed_at);
+            *at = (*at).min(completed_at);
         }
     }
     superseded
@@ -128,7 +128,7 @@ fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
 /// Returns, per request, the time by which its wait or grant had definitely ended because its cancel had completed.
 fn cancel_times(facts: &Facts<'_>) -> BTreeMap<RequestId, Moment> {
     let cancel_time = |record: &Record| match (&record.call, &record.response, record.completed_at) {
-        (Call::Cancel(request), Response::Cancelled, Some(complete)) => Some((*request, complete)),
+        (Call::Cancel(request), Response::Cancelled, Some(completed_at)) => Some((*request, completed_at)),
         _ => None,
     };
     facts.records.iter().filter_map(cancel_time).collect()
@@ -243,7 +243,7 @@ mod tests {
 
     /// The upgrade had already been granted when its cancel arrived (found by simulation seed 2751).
     #[test]
-    fn canceled_convert_with_unknown_outcome_justifies_denial() {
+    fn canceled_conversion_with_unknown_outcome_justifies_denial() {
         let convert = Acquire { wait_ms: Some(1_000), replaces: Some(1), ..default_acquire(5) };
         let unknown =
             Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, Call::Acquire(convert), Response::Unknown);

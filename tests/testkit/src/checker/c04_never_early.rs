@@ -195,11 +195,11 @@ fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
 fn force_release_time(facts: &Facts<'_>, token: u64, token_history: &TokenHistory<'_>) -> Option<Moment> {
     let is_force_release = |record: &&&Record| matches!(record.call, Call::ForceRelease(_));
     let own = token_history.release_calls.iter().filter(is_force_release);
-    let converts = token_history.release_calls.iter().filter(|record| matches!(record.call, Call::Acquire(_)));
-    let successors = converts.flat_map(|convert| {
+    let conversions = token_history.release_calls.iter().filter(|record| matches!(record.call, Call::Acquire(_)));
+    let successors = conversions.flat_map(|conversion| {
         let unobserved = facts.tokens.range(token + 1..).filter(|(_, later)| later.acquires.is_empty());
         let ended = unobserved.flat_map(|(_, later)| &later.release_calls).filter(is_force_release);
-        ended.filter(|record| record.lock == convert.lock && record.invoked_at > convert.invoked_at)
+        ended.filter(|record| record.lock == conversion.lock && record.invoked_at > conversion.invoked_at)
     });
     own.chain(successors).map(|record| record.invoked_at).min()
 }
@@ -327,9 +327,9 @@ mod tests {
     }
 
     #[test]
-    fn convert_may_be_force_released_under_unobserved_token() {
-        let convert = || Call::Acquire(Acquire { replaces: Some(1), ..default_acquire(2) });
-        let fixture = || Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, convert(), Response::Unknown);
+    fn conversion_may_be_force_released_under_unobserved_token() {
+        let conversion = || Call::Acquire(Acquire { replaces: Some(1), ..default_acquire(2) });
+        let fixture = || Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, conversion(), Response::Unknown);
         let lost = fixture().force_released("a", 2, 30, 40).granted("a", 3, 35, 45);
         lost.assumed_held("a", 1, 50).assumed_held("a", 1, 29).assert_holds(C4);
         // A token that another client received cannot be the result of the conversion.

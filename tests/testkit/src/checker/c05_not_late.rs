@@ -80,13 +80,13 @@ impl<'a> ExpiryDeadlines<'a> {
         let facts = self.facts;
         let first = facts.tokens.get(&expired.token)?.acquire()?;
         let (.., lease) = first.as_grant()?;
-        let ends = (*self.lease_ends.entry(lease).or_insert_with(|| latest_lease_end(facts, lease)))?;
+        let lease_end = (*self.lease_ends.entry(lease).or_insert_with(|| latest_lease_end(facts, lease)))?;
         let outages = self.outages.duration_between(first.invoked_at, applied_at)?;
         let slack_ms =
             facts.bounds.expiry_slack_ms + facts.bounds.tick_ms * leader_changes(facts, expired.index, index);
         let outages_ns = u64::try_from(outages.as_nanos()).unwrap_or(u64::MAX);
-        let latest = Moment(ends.max(requested_at).0.saturating_add(outages_ns)).plus_ms(slack_ms);
-        Some(ExpiryDeadline { lease_end: ends, deadline: latest, outages, slack_ms })
+        let latest = Moment(lease_end.max(requested_at).0.saturating_add(outages_ns)).plus_ms(slack_ms);
+        Some(ExpiryDeadline { lease_end, deadline: latest, outages, slack_ms })
     }
 }
 

@@ -14,7 +14,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut renewed = BTreeMap::new();
     let granted = facts.replay.as_ref().map(granted_requests);
     for record in facts.records {
-        let Some(complete) = record.completed_at else { continue };
+        let Some(completed_at) = record.completed_at else { continue };
         let found = match (&record.call, &record.response) {
             // The log must contain at least as many renewals as were acknowledged, not just one.
             (Call::Renew(renew), Response::Renewed { .. }) => parse_lease_id(&renew.lease).map(|lease| {
@@ -31,7 +31,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             _ => log_confirms(facts, log, record),
         };
         let Some(found) = found.filter(|found| *found || log.is_complete) else { continue };
-        report.check(C6, found, || describe_violation(log, record, complete));
+        report.check(C6, found, || describe_violation(log, record, completed_at));
     }
 }
 
@@ -80,10 +80,10 @@ fn log_contains_grant(facts: &Facts<'_>, log: &LogFacts<'_>, acquire: &Acquire, 
     }))
 }
 
-fn describe_violation(log: &LogFacts<'_>, record: &Record, complete: crate::clock::Moment) -> String {
+fn describe_violation(log: &LogFacts<'_>, record: &Record, completed_at: crate::clock::Moment) -> String {
     let (last, lock, worker) = (log.log.committed().last().map_or(0, |entry| entry.index), &record.lock, record.worker);
     format!(
-        "{lock}: worker {worker} was answered {:?} to {:?} at {complete}; the log of node {}, which ends at index {last}, \
+        "{lock}: worker {worker} was answered {:?} to {:?} at {completed_at}; the log of node {}, which ends at index {last}, \
          does not say so once",
         record.response, record.call, log.log.node
     )

@@ -116,11 +116,11 @@ fn arrival_of<'a>(
         return None;
     }
     for (acquire, applied) in sends {
-        let named = acquire
+        let requested_lock = acquire
             .locks
             .iter()
             .find(|lock_request| qualified_lock_name(&acquire.namespace, &lock_request.name) == lock)?;
-        let mode = named.mode;
+        let mode = requested_lock.mode;
         if matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             return None;
         }
@@ -263,15 +263,15 @@ mod tests {
         let late = fixture_with([first(), later(701, 9_000, 2, 1, 14_000), later(702, 9_001, 3, 1, 14_001)]);
         late.assert_violated(C8, &["C8", &request_id(2).to_string(), "token 3", &request_id(3).to_string(), "token 2"]);
         // With a complete log, the later arrival is certain.
-        let whole = holder_with_two_waiters()
+        let complete_log = holder_with_two_waiters()
             .entry(35, acquire_op("a", 4, 3, Some(5_000)), queued_outcome(2, 5_035))
             .finish_node_log(1);
-        let whole = whole
+        let complete_log = complete_log
             .granted_after_wait("a", 4, 0, 50)
             .with_last_token(2)
             .granted_after_wait("a", 3, 0, 60)
             .with_last_token(3);
-        whole
+        complete_log
             .assert_violated(C8, &["C8", &request_id(3).to_string(), "token 3", &request_id(4).to_string(), "token 2"]);
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use leasehold_state_machine::{LeaseId, LeaseRequest, LossReason, RenewOutcome};
 
-use super::entry_times::LatestApplyTimes as Dated;
+use super::entry_times::LatestApplyTimes as ApplyTimes;
 use super::facts::{AppliedCommand, AppliedRelease, Facts, LogFacts, parse_lease_id};
 use super::report::{Invariant::C9, Report};
 use crate::clock::Moment;
@@ -57,7 +57,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 /// node that cancels a grant on its own is detected.
 fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
-    let apply_times = Dated::from_facts(facts);
+    let apply_times = ApplyTimes::from_facts(facts);
     for (token, token_history) in &facts.tokens {
         let (Some(acquire), Some(grant)) = (token_history.acquire(), replay.grant(*token)) else { continue };
         let is_justified = grant.end.is_none_or(|end| {

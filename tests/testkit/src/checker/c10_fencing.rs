@@ -130,7 +130,7 @@ pub fn check(name: &str, resource: &Resource, report: &mut Report) {
     for access in &resource.accesses {
         let (token, admitted) = match access {
             Access::Read { token } => (*token, true),
-            Access::Write { token, accepted: taken, .. } => (*token, *taken),
+            Access::Write { token, accepted: is_accepted, .. } => (*token, *is_accepted),
         };
         report.check(C10, !admitted || token >= greatest, || {
             format!("{name}: token {token} was let in after token {greatest}: the guard does not guard")

@@ -1,7 +1,7 @@
 //! The checker used by all test runs. It checks histories and logs against the invariants in docs/correctness.md.
 //!
 //! Each invariant has its own file, with at least one test that deliberately violates it. C10 (fencing) and C13
-//! (progress) need data that histories and logs do not contain. [`check_guarded`] and [`check_progress`] add their
+//! (progress) need data that histories and logs do not contain. [`check_fencing`] and [`check_progress`] add their
 //! results to the same report.
 
 mod c01_same_log;
@@ -29,7 +29,7 @@ mod outages;
 mod replay;
 mod report;
 
-pub use c10_fencing::{Access, Resource, check as check_guarded};
+pub use c10_fencing::{Access, Resource, check as check_fencing};
 pub use c13_progress::{FinalNodeState, Recovery, check as check_progress};
 pub use report::{Invariant, Report, Violation};
 

@@ -146,12 +146,12 @@ fn chaos_tier() -> LongTier {
 }
 
 fn model_check_tier() -> LongTier {
-    let search = |name: &str, words: Vec<String>| {
-        slice("model-check", name, vec![build_step("--bin model-check"), SliceStep::Program("model-check", words)])
+    let search = |name: &str, args: Vec<String>| {
+        slice("model-check", name, vec![build_step("--bin model-check"), SliceStep::Program("model-check", args)])
     };
     let small = search("small", split_args("--small"));
-    let large = all(ScenarioSize::Large).into_iter().map(|world| {
-        let slice = search(&world.name.replace(' ', "-"), vec![world.name.to_owned()]);
+    let large = all(ScenarioSize::Large).into_iter().map(|scenario| {
+        let slice = search(&scenario.name.replace(' ', "-"), vec![scenario.name.to_owned()]);
         Slice { runs_in_ci: false, ..slice }
     });
     LongTier { name: "model-check", slices: std::iter::once(small).chain(large).collect() }
@@ -220,17 +220,17 @@ mod tests {
 
     #[test]
     fn commits_rotate_through_all_ci_slices_and_alternate_tiers() {
-        let parts = long_tiers().unwrap();
-        let slices = || parts.iter().flat_map(|tier| &tier.slices);
+        let tiers = long_tiers().unwrap();
+        let slices = || tiers.iter().flat_map(|tier| &tier.slices);
         let names: BTreeSet<&str> = slices().map(|slice| slice.name.as_str()).collect();
         assert_eq!(names.len(), slices().count(), "no two have one name");
-        let longest = parts.iter().map(|tier| tier.slices.len()).max().unwrap();
+        let longest = tiers.iter().map(|tier| tier.slices.len()).max().unwrap();
         let seen: BTreeSet<&str> =
-            (0..longest * parts.len()).map(|number| slice_for_commit(&parts, 1000 + number).name.as_str()).collect();
+            (0..longest * tiers.len()).map(|number| slice_for_commit(&tiers, 1000 + number).name.as_str()).collect();
         let runs_in_ci: BTreeSet<&str> =
             slices().filter(|slice| slice.runs_in_ci).map(|slice| slice.name.as_str()).collect();
         assert_eq!(seen, runs_in_ci);
-        let kind = |number| slice_for_commit(&parts, number).name.split('/').next().map(str::to_owned);
+        let kind = |number| slice_for_commit(&tiers, number).name.split('/').next().map(str::to_owned);
         assert_ne!(kind(1), kind(2));
     }
 }

@@ -31,9 +31,9 @@ pub struct HealReport {
 impl HealReport {
     #[must_use]
     pub fn to_text(&self) -> String {
-        let Self { locks, preload_time: _, heal_time: healed, calls, failed, latency_max } = self;
+        let Self { locks, preload_time: _, heal_time, calls, failed, latency_max } = self;
         format!(
-            "{locks} locks held: a loss is tolerated again {healed:.1?} after the emptied node was started; {failed} of {calls} calls \
+            "{locks} locks held: a loss is tolerated again {heal_time:.1?} after the emptied node was started; {failed} of {calls} calls \
              failed, the longest took {latency_max:.1?}"
         )
     }
@@ -52,7 +52,7 @@ impl HealReport {
 pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clients: usize) -> Result<HealReport> {
     let preload_started = Moment::now();
     preload_locks::<L>(cluster, locks).await?;
-    let filled = preload_started.elapsed();
+    let preload_time = preload_started.elapsed();
     let leader = cluster.wait_for_leader().await?;
     let load = HealLoad::start::<L>(cluster, clients).await?;
     load.wait_until_all_active().await?;
@@ -62,12 +62,12 @@ pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clien
     cluster.wipe(victim)?;
     let started = Moment::now();
     cluster.rejoin(victim).await?;
-    let healed = started.elapsed();
+    let heal_time = started.elapsed();
     let stats = load.finish().await;
     Ok(HealReport {
         locks,
-        preload_time: filled,
-        heal_time: healed,
+        preload_time,
+        heal_time,
         calls: stats.calls,
         failed: stats.failed,
         latency_max: stats.latency_max,

@@ -321,10 +321,11 @@ impl World<'_> {
         };
         let wire_recorder = Arc::new(WireRecorder::new(number));
         self.wire_recorders.push(Arc::clone(&wire_recorder));
-        let now = Arc::new(Mutex::new((number, wire_recorder)));
-        let client = SimClient { current_process: Arc::clone(&now), incarnations: 1, down_until_step: None };
+        let current_process = Arc::new(Mutex::new((number, wire_recorder)));
+        let client =
+            SimClient { current_process: Arc::clone(&current_process), incarnations: 1, down_until_step: None };
         self.sim.host(client_name(number), move || {
-            let (worker, wire_recorder) = now.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let (worker, wire_recorder) = current_process.lock().unwrap_or_else(PoisonError::into_inner).clone();
             host.clone().run(worker, wire_recorder)
         });
         self.clients.insert(number, client);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer};
 use leasehold_state_machine::RequestId;
 
@@ -34,13 +34,13 @@ pub(super) fn to_records(worker: u32, sends: &[AcquireSend<'_>]) -> Vec<Record> 
     let Some(AcquireSend { request, sent_at, .. }) = sends.first().copied() else { return Vec::new() };
     let record = |lock: &v1::LockRequest| {
         let outcomes = sends.iter().map(|send| send_outcome(send, &lock.name)).collect();
-        let (complete, response) = combine_outcomes(outcomes);
+        let (finished_at, response) = combine_outcomes(outcomes);
         Record {
             worker,
             lock: qualified_lock_name(&request.namespace, &lock.name),
             invoked_at: sent_at,
             first_sent_at: Some(sent_at),
-            completed_at: complete.filter(|_| response != Response::Unknown),
+            completed_at: finished_at.filter(|_| response != Response::Unknown),
             call: Call::Acquire(to_acquire_call(sends, request, lock)),
             response,
         }
@@ -54,7 +54,7 @@ pub(super) fn wait_record(worker: u32, send: &AcquireSend<'_>, abandoned_at: Opt
     let AcquireSend { request, sent_at, answer } = *send;
     let id = request.request_id.filter(|_| request.wait_ms.is_some())?;
     let name = &request.locks.first()?.name;
-    let (complete, response) = match answer {
+    let (finished_at, response) = match answer {
         Some((completed_at, answer)) => (*completed_at, response_for_lock(answer, name)),
         None => (abandoned_at?, Response::Unknown),
     };
@@ -64,7 +64,7 @@ pub(super) fn wait_record(worker: u32, send: &AcquireSend<'_>, abandoned_at: Opt
         lock: "".into(),
         invoked_at: sent_at,
         first_sent_at: Some(sent_at),
-        completed_at: Some(complete),
+        completed_at: Some(finished_at),
         call: Call::Wait { request, attempt: attempt_of(send.request) },
         response,
     })
@@ -136,7 +136,7 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
         other => return failure_response(Some(other)),
     };
     match result {
-        Acquired::Granted(granted) => match granted.grants.iter().find(|grant| grant.name == name) {
+        AcquireResult::Granted(granted) => match granted.grants.iter().find(|grant| grant.name == name) {
             Some(grant) => Response::Granted {
                 token: grant.token,
                 lease: granted.lease.as_str().into(),
@@ -146,10 +146,10 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
             // The response to a duplicate, sent after this lock of the request had been released.
             None => Response::Ended { reason: "no longer among the grants".into() },
         },
-        Acquired::Held(_) => Response::Held,
-        Acquired::WaitEnded(_) => Response::WaitEnded,
-        Acquired::Deadlock(_) => Response::Deadlock,
-        Acquired::Ended(ended) => Response::Ended { reason: ended.reason().as_str_name().into() },
+        AcquireResult::Held(_) => Response::Held,
+        AcquireResult::WaitEnded(_) => Response::WaitEnded,
+        AcquireResult::Deadlock(_) => Response::Deadlock,
+        AcquireResult::Ended(ended) => Response::Ended { reason: ended.reason().as_str_name().into() },
     }
 }
 
@@ -166,13 +166,13 @@ mod tests {
     }
 
     fn held() -> Answer {
-        Answer::Acquire(v1::AcquireResponse { result: Some(Acquired::Held(v1::Held::default())) })
+        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Held(v1::Held::default())) })
     }
 
     fn granted(token: u64) -> Answer {
         let grants = vec![v1::Grant { name: "a".into(), token, ..Default::default() }];
         let granted = v1::Granted { grants, ..Default::default() };
-        Answer::Acquire(v1::AcquireResponse { result: Some(Acquired::Granted(granted)) })
+        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)) })
     }
 
     type TimedResponse = Option<(Moment, Answer)>;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_client::Observer;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use leasehold_state_machine::{Mode, RequestId};
 
@@ -306,7 +306,7 @@ pub(super) fn failure_response(answer: Option<&Answer>) -> Response {
 }
 
 fn is_grant(answer: &Answer) -> bool {
-    matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(Acquired::Granted(_)) }))
+    matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(_)) }))
 }
 
 pub(super) fn qualified_lock_name(namespace: &str, name: &str) -> Arc<str> {

@@ -146,13 +146,13 @@ mod tests {
 
     #[test]
     fn restarted_voter_breaks_tie_at_later_index() {
-        let mut said = reported(64, &[(1, 5), (2, 6)]);
+        let mut reports = reported(64, &[(1, 5), (2, 6)]);
         for (node, hash) in [(1, 50), (2, 60), (3, 60)] {
-            said.entry(node).or_default().insert(128, hash);
+            reports.entry(node).or_default().insert(128, hash);
         }
         let mismatch = || Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
-        assert_eq!(mismatch().decide(2, &voters(), &said), MismatchAction::Continue);
-        let MismatchAction::Stop(message) = mismatch().decide(1, &voters(), &said) else { panic!("{said:?}") };
+        assert_eq!(mismatch().decide(2, &voters(), &reports), MismatchAction::Continue);
+        let MismatchAction::Stop(message) = mismatch().decide(1, &voters(), &reports) else { panic!("{reports:?}") };
         assert!(message.contains("entry 128") && message.contains("on node 3"), "{message}");
     }
 

@@ -139,9 +139,9 @@ mod tests {
 
     #[test]
     fn expensive_closes_are_serialized_without_blocking_other_commands() {
-        let (mut waiting, _receivers) = pending(["big-1", "big-2", "small", "other-1", "big-3", "other-2"]);
+        let (mut queue, _receivers) = pending(["big-1", "big-2", "small", "other-1", "big-3", "other-2"]);
         let mut next = |allow_expensive| {
-            let batch = waiting.take_batch(allow_expensive, close_cost);
+            let batch = queue.take_batch(allow_expensive, close_cost);
             (batch.commands, batch.is_expensive)
         };
         let commands = |names: &[&'static str]| names.iter().map(|name| Bytes::from(*name)).collect::<Vec<_>>();
@@ -160,11 +160,10 @@ mod tests {
             let not_after = Some(LogTime(deadline_ms + LOG_TIME_STEP_MS_MAX));
             codec::encode_command(&Command { principal: None, not_after, operation })
         };
-        let (mut waiting, mut receivers) =
-            pending([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));
-        assert_eq!(waiting.take_batch(true, |_| CLOSE_COST_PER_ENTRY_MAX).commands.len(), 1);
+        let (mut queue, mut receivers) = pending([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));
+        assert_eq!(queue.take_batch(true, |_| CLOSE_COST_PER_ENTRY_MAX).commands.len(), 1);
         let mut rejected = |now_ms| {
-            waiting.reject_overdue(LogTime(now_ms));
+            queue.reject_overdue(LogTime(now_ms));
             (1..receivers.len()).filter(|at| receivers[*at].try_recv() == Ok(ProposalResult::Busy)).collect::<Vec<_>>()
         };
         assert_eq!(rejected(4_000), [0; 0], "there is still time");
@@ -173,10 +172,10 @@ mod tests {
 
     #[test]
     fn postponed_commands_do_not_consume_capacity() {
-        let (mut waiting, _receivers) = pending(std::iter::repeat_n("big", COMMANDS_PER_ENTRY_MAX));
-        assert_eq!(waiting.remaining_capacity(), 0);
-        assert_eq!(waiting.take_batch(true, close_cost).commands.len(), 1);
-        assert_eq!(waiting.remaining_capacity(), COMMANDS_PER_ENTRY_MAX);
-        assert!(!waiting.is_empty());
+        let (mut queue, _receivers) = pending(std::iter::repeat_n("big", COMMANDS_PER_ENTRY_MAX));
+        assert_eq!(queue.remaining_capacity(), 0);
+        assert_eq!(queue.take_batch(true, close_cost).commands.len(), 1);
+        assert_eq!(queue.remaining_capacity(), COMMANDS_PER_ENTRY_MAX);
+        assert!(!queue.is_empty());
     }
 }

@@ -18,12 +18,12 @@ use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
 use super::segments::WalLimits;
-use super::{FORMAT_FILE, LogStore, MARKER_FILE, MarkerStorage, Wal, open_mark, wal};
+use super::{FORMAT_FILE, LogStore, MARKER_FILE, MarkerStorage, Wal, open_marker, wal};
 use crate::storage::{Backend, Storage};
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
 
 /// Small enough that each run fills several segments and reads entries back from disk.
-const SIZES: WalLimits = WalLimits { segment_bytes: 8 << 10, cached_entries: 5, unwritten_bytes_max: 1 << 20 };
+const LIMITS: WalLimits = WalLimits { segment_bytes: 8 << 10, cached_entries: 5, unwritten_bytes_max: 1 << 20 };
 const RUNS: u64 = 24;
 const STEPS: usize = 40;
 const PAYLOAD_BYTES_MAX: usize = 300;
@@ -37,11 +37,11 @@ pub(crate) struct SmallSegmentBackend;
 
 impl Backend for SmallSegmentBackend {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
-        wal::open_with(dir, SIZES)
+        wal::open_with(dir, LIMITS)
     }
 
     fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
-        open_mark(path)
+        open_marker(path)
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError> {
@@ -229,7 +229,7 @@ impl CrashRun {
     /// Appends entries, and then reverts some of the written sectors in the copy. The durability marker is reverted
     /// too, because it is updated only after the write.
     async fn power_cut(&mut self, copy: &Path, expected: &mut ExpectedLog) -> String {
-        let mark = fs::read(self.dir.path().join(MARKER_FILE)).unwrap();
+        let marker = fs::read(self.dir.path().join(MARKER_FILE)).unwrap();
         let file = newest_file(self.dir.path());
         let before = fs::read(&file).unwrap();
         self.append().await;
@@ -242,7 +242,7 @@ impl CrashRun {
             // The append started a new segment, so the old one was fully synced.
             return String::new();
         }
-        fs::write(copy.join(MARKER_FILE), mark).unwrap();
+        fs::write(copy.join(MARKER_FILE), marker).unwrap();
         let mut bytes = fs::read(&newest).unwrap();
         let (mut lost, chance) = (Vec::new(), [0.1, 0.5, 1.0][self.rng.random_range(0..3)]);
         for (number, sector) in bytes.chunks_mut(SECTOR_BYTES).enumerate() {

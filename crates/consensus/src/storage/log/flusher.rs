@@ -58,8 +58,8 @@ impl SyncCompletion {
     pub fn report(mut self, result: io::Result<()>) {
         let result = result.and_then(|()| failpoint!("log::sync::after"));
         let result = result.and_then(|()| self.flusher.update_marker(self.durable, self.truncations));
-        for waiting in self.waiters.drain(..) {
-            waiting.complete(clone_result(&result));
+        for waiter in self.waiters.drain(..) {
+            waiter.complete(clone_result(&result));
         }
         if result.is_ok() {
             self.flusher.sync_durations.record_since(self.started_at);
@@ -71,8 +71,8 @@ impl SyncCompletion {
 impl Drop for SyncCompletion {
     /// Fails the remaining waiters, which would otherwise hang if the worker stopped before reporting.
     fn drop(&mut self) {
-        for waiting in self.waiters.drain(..) {
-            waiting.complete(Err(io::Error::other("the log worker has stopped")));
+        for waiter in self.waiters.drain(..) {
+            waiter.complete(Err(io::Error::other("the log worker has stopped")));
         }
     }
 }
@@ -123,10 +123,10 @@ impl Flusher {
     }
 
     /// Notifies the waiter once everything written to `log` so far is durable.
-    pub(crate) fn sync(self: &Arc<Self>, log: &mut dyn Wal, waiting: SyncWaiter) {
+    pub(crate) fn sync(self: &Arc<Self>, log: &mut dyn Wal, waiter: SyncWaiter) {
         let idle = {
             let mut queue = self.queue.lock();
-            queue.waiters.push(waiting);
+            queue.waiters.push(waiter);
             !queue.in_flight
         };
         if idle {
@@ -154,9 +154,9 @@ impl Flusher {
         let state = log.state();
         let durable = DurabilityMarker { last: state.last, vote: state.vote };
         let truncations = self.marker_state.lock().truncations;
-        let synced =
+        let completion =
             SyncCompletion { waiters, durable, truncations, started_at: histogram::now(), flusher: Arc::clone(self) };
-        if let Err(error) = log.sync(synced) {
+        if let Err(error) = log.sync(completion) {
             self.finish_sync(Err(error));
         }
     }

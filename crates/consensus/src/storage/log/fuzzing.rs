@@ -32,12 +32,12 @@ fn encode_body(record: &Record) -> Vec<u8> {
 /// Adds a length and a checksum to each body, chaining the checksums from `checksum`.
 fn encode_chained<'a>(mut checksum: u32, bodies: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for encode_body in bodies {
-        let length = u32::try_from(encode_body.len()).expect("inputs are short").to_le_bytes();
-        checksum = format::checksum(checksum, length, encode_body);
+    for body in bodies {
+        let length = u32::try_from(body.len()).expect("inputs are short").to_le_bytes();
+        checksum = format::checksum(checksum, length, body);
         bytes.extend_from_slice(&length);
         bytes.extend_from_slice(&checksum.to_le_bytes());
-        bytes.extend_from_slice(encode_body);
+        bytes.extend_from_slice(body);
     }
     bytes
 }
@@ -128,8 +128,8 @@ const FIRST_FILE: &str = "0000000000000001.wal";
 fn with_checksums(mut bytes: &[u8]) -> Vec<u8> {
     let mut bodies = Vec::new();
     while let Some((length, rest)) = bytes.split_first_chunk::<2>() {
-        let (encode_body, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
-        bodies.push(encode_body);
+        let (body, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
+        bodies.push(body);
         bytes = rest;
     }
     let header = SegmentHeader { number: 1, prev_checksum: 0, state: WalState::default() }.encode();
@@ -161,9 +161,9 @@ fn strip_checksums(content: &[u8]) -> Vec<u8> {
     let (_, mut checksum) = SegmentHeader::decode(&content[..BLOCK_BYTES]).expect("a header").expect("a header");
     let (mut records, mut rest) = (Vec::new(), &content[BLOCK_BYTES..]);
     while let Ok(Some((_, length, next))) = Record::decode(rest, checksum) {
-        let encode_body = &rest[PREFIX_BYTES..length];
-        records.extend_from_slice(&u16::try_from(encode_body.len()).expect("records of seeds are short").to_le_bytes());
-        records.extend_from_slice(encode_body);
+        let body = &rest[PREFIX_BYTES..length];
+        records.extend_from_slice(&u16::try_from(body.len()).expect("records of seeds are short").to_le_bytes());
+        records.extend_from_slice(body);
         (rest, checksum) = (&rest[length..], next);
     }
     records

@@ -31,7 +31,7 @@ use std::sync::Arc;
 pub(crate) use crash_tests::SmallSegmentBackend;
 use durability_marker::MarkerFile;
 pub use durability_marker::MarkerStorage;
-pub(crate) use durability_marker::open as open_mark;
+pub(crate) use durability_marker::open as open_marker;
 pub use flusher::SyncCompletion;
 use flusher::{Flusher, SyncWaiter};
 use leasehold_failpoints::failpoint;
@@ -105,14 +105,14 @@ impl LogStore {
         failpoint!("log::open::before").map_err(io)?;
         let log = storage.backend().open_log(&log_dir).map_err(io)?;
         failpoint!("log::open::after").map_err(io)?;
-        let mark = storage
+        let marker = storage
             .backend()
             .open_marker(&marker_path)
             .and_then(|bytes| MarkerFile::open(bytes, &marker_path))
             .map_err(io)?;
-        check_against_marker(&log.state(), &mark).map_err(io)?;
+        check_against_marker(&log.state(), &marker).map_err(io)?;
         let log = Arc::new(Mutex::new(log));
-        Ok(Self { flusher: Flusher::start(&log, mark), log })
+        Ok(Self { flusher: Flusher::start(&log, marker), log })
     }
 
     pub(crate) fn last(&self) -> Option<LogId> {

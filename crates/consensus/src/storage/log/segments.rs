@@ -314,8 +314,8 @@ impl Wal for SegmentedWal {
 
     fn purge_point_for_size(&self, bytes: u64) -> Option<u64> {
         let segments = &self.content.segments;
-        let cached = usize::try_from(bytes / self.segment_bytes).unwrap_or(usize::MAX).max(1);
-        segments.iter().take(segments.len().saturating_sub(cached)).filter_map(|segment| segment.last).max()
+        let retained_count = usize::try_from(bytes / self.segment_bytes).unwrap_or(usize::MAX).max(1);
+        segments.iter().take(segments.len().saturating_sub(retained_count)).filter_map(|segment| segment.last).max()
     }
 
     /// Fails if too much data is waiting to be written. A leader with a stalled disk keeps its leadership, because the

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use super::durability_marker::MarkerFile;
 use super::wal::{StoredEntries, WalState};
 use super::{
-    LogStore, MARKER_FILE, MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, open_mark,
+    LogStore, MARKER_FILE, MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, open_marker,
 };
 use crate::storage::{Backend, Storage};
 use crate::types::{Entry, LeaderId, LogId, Term, TypeConfig, Vote};
@@ -178,6 +178,6 @@ async fn purge_to_earlier_term_lowers_marker_before_sync() {
     let snapshot = LogId { leader_id: LeaderId { term: Term(2), node_id: 1 }, index: 5 };
     log.purge(snapshot).await.unwrap();
     let path = dir.path().join(MARKER_FILE);
-    let marker = MarkerFile::open(open_mark(&path).unwrap(), &path).unwrap().get();
+    let marker = MarkerFile::open(open_marker(&path).unwrap(), &path).unwrap().get();
     assert!(marker.last <= Some(snapshot.into()), "{marker:?}");
 }

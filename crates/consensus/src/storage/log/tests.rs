@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::crash_tests::{SmallSegmentBackend, content_bytes, log_files, newest_file};
 use super::durability_marker::MarkerFile;
 use super::segments::WalLimits;
-use super::{LogStore, StoredLogId, WalState, check_against_marker, open_mark, to_stored, wal};
+use super::{LogStore, StoredLogId, WalState, check_against_marker, open_marker, to_stored, wal};
 use crate::storage::Storage;
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
 
@@ -203,7 +203,7 @@ async fn unknown_format_version_is_rejected() {
 async fn log_ending_before_purge_point_is_rejected() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("mark");
-    let marker = MarkerFile::open(open_mark(&path).unwrap(), &path).unwrap();
+    let marker = MarkerFile::open(open_marker(&path).unwrap(), &path).unwrap();
     let id = |index| Some(StoredLogId::from(LogId { leader_id: LEADER, index }));
     let state = |last, purged| WalState { last, purged, ..WalState::default() };
     let error = check_against_marker(&state(id(3), id(4)), &marker).unwrap_err();

@@ -40,7 +40,7 @@ pub(crate) type ResponseStream = ReceiverStream<Result<v1::ConnectResponse, Stat
 pub(crate) fn serve_stream<R>(
     calls: Arc<CallHandler>,
     requests: R,
-    caller: ClientContext,
+    client: ClientContext,
     permit: CallPermit,
     stop: CancellationToken,
 ) -> ResponseStream
@@ -49,7 +49,7 @@ where
 {
     let (sender, responses) = mpsc::channel(QUEUED_MESSAGES_MAX);
     runtime::spawn(async move {
-        let mut task = StreamTask::new(calls, caller, permit);
+        let mut task = StreamTask::new(calls, client, permit);
         task.run(requests, sender, stop).await;
         task.drain_submissions().await;
     });

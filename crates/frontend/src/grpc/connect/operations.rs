@@ -37,16 +37,16 @@ pub(super) async fn execute(
     call: CallTimer,
     request: Request,
     time: CallTiming,
-    caller: ClientContext,
+    client: ClientContext,
 ) -> PendingResponse {
     let may_be_large = match &request {
         Request::Get(_) | Request::List(_) | Request::GetSession(_) | Request::ListSessions(_) => true,
         Request::Renew(renew) => renew.leases.len() > SMALL_RENEWAL_LEASES_MAX,
         _ => false,
     };
-    let body = dispatch(calls, request, time, caller).await;
+    let body = dispatch(calls, request, time, client).await;
     let is_large = may_be_large && body.is_ok();
-    call.finish(&caller, &body);
+    call.finish(&client, &body);
     let pending = PendingResponse::new(id, body.map(|body| (body, None)));
     if is_large { pending.mark_replaceable() } else { pending }
 }
@@ -55,20 +55,20 @@ async fn dispatch(
     calls: &CallHandler,
     request: Request,
     time: CallTiming,
-    caller: ClientContext,
+    client: ClientContext,
 ) -> Result<Body, CallError> {
     Ok(match request {
-        Request::Cancel(message) => Body::Cancel(calls.cancel_acquire(message, time, caller).await?),
-        Request::Renew(message) => Body::Renew(calls.renew(message, time, caller).await?),
-        Request::CloseLease(message) => Body::CloseLease(calls.close_lease(message, time, caller).await?),
-        Request::Get(message) => Body::Get(calls.get(message, time, caller).await?),
-        Request::List(message) => Body::List(calls.list(message, time, caller).await?),
-        Request::OpenSession(message) => Body::OpenSession(calls.open_session(message, time, caller).await?),
-        Request::SetValue(message) => Body::SetValue(calls.set_value(message, time, caller).await?),
-        Request::ForceRelease(message) => Body::ForceRelease(calls.force_release(message, time, caller).await?),
-        Request::CheckToken(message) => Body::CheckToken(calls.check_token(message, time, caller).await?),
-        Request::GetSession(message) => Body::GetSession(calls.get_session(message, time, caller).await?),
-        Request::ListSessions(message) => Body::ListSessions(calls.list_sessions(message, time, caller).await?),
+        Request::Cancel(message) => Body::Cancel(calls.cancel_acquire(message, time, client).await?),
+        Request::Renew(message) => Body::Renew(calls.renew(message, time, client).await?),
+        Request::CloseLease(message) => Body::CloseLease(calls.close_lease(message, time, client).await?),
+        Request::Get(message) => Body::Get(calls.get(message, time, client).await?),
+        Request::List(message) => Body::List(calls.list(message, time, client).await?),
+        Request::OpenSession(message) => Body::OpenSession(calls.open_session(message, time, client).await?),
+        Request::SetValue(message) => Body::SetValue(calls.set_value(message, time, client).await?),
+        Request::ForceRelease(message) => Body::ForceRelease(calls.force_release(message, time, client).await?),
+        Request::CheckToken(message) => Body::CheckToken(calls.check_token(message, time, client).await?),
+        Request::GetSession(message) => Body::GetSession(calls.get_session(message, time, client).await?),
+        Request::ListSessions(message) => Body::ListSessions(calls.list_sessions(message, time, client).await?),
         Request::Acquire(_) | Request::Release(_) | Request::Watch(_) | Request::StopWatch(_) => {
             unreachable!("the task of the stream carries these out itself")
         }
@@ -79,12 +79,12 @@ async fn dispatch(
 pub(super) fn finish_acquire(
     id: u64,
     call: CallTimer,
-    caller: &ClientContext,
+    client: &ClientContext,
     acquired: Result<GuardedResponse, CallError>,
 ) -> PendingResponse {
     match &acquired {
         Ok(acquired) => call.finish_with_label(acquired.result_label()),
-        Err(error) => call.fail(caller, error),
+        Err(error) => call.fail(client, error),
     }
     // A denial lists the holders or a deadlock cycle.
     let may_be_large = acquired.as_ref().is_ok_and(GuardedResponse::is_denied);

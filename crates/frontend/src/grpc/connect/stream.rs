@@ -73,12 +73,12 @@ pub(super) struct StreamTask {
     watches: StreamWatches,
     /// Ids of all operations whose final response has not been sent.
     in_flight_ids: HashSet<u64, RandomState>,
-    caller: ClientContext,
+    client: ClientContext,
     _permit: CallPermit,
 }
 
 impl StreamTask {
-    pub(super) fn new(calls: Arc<CallHandler>, caller: ClientContext, permit: CallPermit) -> Self {
+    pub(super) fn new(calls: Arc<CallHandler>, client: ClientContext, permit: CallPermit) -> Self {
         Self {
             queued: VecDeque::new(),
             submissions: calls.node().submissions(),
@@ -89,7 +89,7 @@ impl StreamTask {
             watches: StreamWatches::default(),
             in_flight_ids: HashSet::default(),
             calls,
-            caller,
+            client,
             _permit: permit,
         }
     }
@@ -225,13 +225,13 @@ impl StreamTask {
         let timeout = (operation.timeout_ms != 0 && !may_wait).then(|| Duration::from_millis(operation.timeout_ms));
         let time = CallTiming::start(timeout, options);
         let calls = Arc::clone(&self.calls);
-        self.caller.count_if_anonymous();
+        self.client.count_if_anonymous();
         if let Request::Watch(message) = request {
             if self.watches.len() >= options.stream_watches_max {
                 let max = options.stream_watches_max;
                 return self.reject(id, &CallError::LimitReached { limit: "stream_watches_max", max });
             }
-            return self.watches.start(id, calls, message, time, self.caller);
+            return self.watches.start(id, calls, message, time, self.client);
         }
         let call = CallTimer::with_start_time(time.started_at(), Api::Connect, operations::metric_label(&request));
         match request {
@@ -240,14 +240,14 @@ impl StreamTask {
                 Ok((release, pending)) => {
                     let command = SingleCommandOperation { id, call, kind: CommandKind::Release(pending) };
                     let release = Operation::Release(release);
-                    self.submissions.submit(command, self.caller.principal, release, time.deadline());
+                    self.submissions.submit(command, self.client.principal, release, time.deadline());
                 }
                 Err(error) => self.fail(id, call, &error),
             },
             request => {
-                let caller = self.caller;
+                let client = self.client;
                 self.running.push(Box::pin(async move {
-                    operations::execute(&calls, id, call, request, time, caller).await.into()
+                    operations::execute(&calls, id, call, request, time, client).await.into()
                 }));
             }
         }
@@ -255,19 +255,19 @@ impl StreamTask {
 
     fn start_acquire(&mut self, id: u64, call: CallTimer, message: v1::AcquireRequest, time: CallTiming) {
         let may_wait = message.wait_ms.is_some();
-        let validated = match self.calls.validate_acquire(message, &self.caller) {
+        let validated = match self.calls.validate_acquire(message, &self.client) {
             Ok(validated) => validated,
             Err(error) => return self.fail(id, call, &error),
         };
         if validated.is_single_command() {
             let command = SingleCommandOperation { id, call, kind: CommandKind::Acquire(validated.guard) };
             let acquire = Operation::Acquire(validated.acquire);
-            return self.submissions.submit(command, self.caller.principal, acquire, time.deadline());
+            return self.submissions.submit(command, self.client.principal, acquire, time.deadline());
         }
         self.waiting_acquires += usize::from(may_wait);
-        let (calls, caller) = (Arc::clone(&self.calls), self.caller);
+        let (calls, client) = (Arc::clone(&self.calls), self.client);
         self.running.push(Box::pin(async move {
-            let response = finish_acquire(id, call, &caller, calls.submit_acquire(validated, time, caller).await);
+            let response = finish_acquire(id, call, &client, calls.submit_acquire(validated, time, client).await);
             FinishedOperation { response, was_wait: may_wait }
         }));
     }
@@ -278,18 +278,18 @@ impl StreamTask {
             match kind {
                 CommandKind::Acquire(guard) => {
                     let outcome = submitted.and_then(SubmitOutcome::into_certain);
-                    let acquired = self.calls.response_for_outcome(outcome, guard, &self.caller);
-                    self.responses.push(finish_acquire(id, call, &self.caller, acquired));
+                    let acquired = self.calls.response_for_outcome(outcome, guard, &self.client);
+                    self.responses.push(finish_acquire(id, call, &self.client, acquired));
                 }
                 CommandKind::Release(pending) if PendingRelease::lacks_reason(&submitted) => {
-                    let (calls, caller) = (Arc::clone(&self.calls), self.caller);
+                    let (calls, client) = (Arc::clone(&self.calls), self.client);
                     self.running.push(Box::pin(async move {
-                        finish_release(id, call, &caller, calls.release_response_with_reasons(pending, submitted).await)
+                        finish_release(id, call, &client, calls.release_response_with_reasons(pending, submitted).await)
                             .into()
                     }));
                 }
                 CommandKind::Release(pending) => {
-                    self.responses.push(finish_release(id, call, &self.caller, pending.into_response(submitted)));
+                    self.responses.push(finish_release(id, call, &self.client, pending.into_response(submitted)));
                 }
             }
         }
@@ -307,7 +307,7 @@ impl StreamTask {
     }
 
     fn fail(&mut self, id: u64, call: CallTimer, error: &CallError) {
-        call.fail(&self.caller, error);
+        call.fail(&self.client, error);
         self.reject(id, error);
     }
 
@@ -379,9 +379,9 @@ impl StreamTask {
 fn finish_release(
     id: u64,
     call: CallTimer,
-    caller: &ClientContext,
+    client: &ClientContext,
     released: Result<v1::ReleaseResponse, CallError>,
 ) -> PendingResponse {
-    call.finish(caller, &released);
+    call.finish(client, &released);
     PendingResponse::new(id, released.map(|released| (Body::Release(released), None)))
 }

@@ -63,15 +63,15 @@ impl StreamWatches {
         calls: Arc<CallHandler>,
         message: v1::WatchRequest,
         time: CallTiming,
-        caller: ClientContext,
+        client: ClientContext,
     ) {
         let stop = CancellationToken::new();
         self.active.insert(id, stop.clone());
         self.push_update_future(stop, async move {
-            match calls.watch(message, time, caller).await {
+            match calls.watch(message, time, client).await {
                 Ok(watcher) => next_update(id, watcher).await,
                 Err(error) => {
-                    caller.audit_if_denied(&error, "watch");
+                    client.audit_if_denied(&error, "watch");
                     WatchUpdate { id, message: Err(error), watcher: None }
                 }
             }

@@ -91,9 +91,9 @@ impl HttpError {
     }
 
     /// Records a call that failed with this error.
-    pub(super) fn record_failure(&self, call: CallTimer, caller: &ClientContext) {
+    pub(super) fn record_failure(&self, call: CallTimer, client: &ClientContext) {
         match self {
-            Self::Call(error) => call.fail(caller, error),
+            Self::Call(error) => call.fail(client, error),
             other => call.finish_with_label(other.reason()),
         }
     }

@@ -147,8 +147,8 @@ impl HttpApiState {
         let fields = body::read(request, deadline_after(self.calls.options().call_default)).await;
         let may_wait = fields.as_ref().is_ok_and(|fields| fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0));
         let call = CallTimer::start(Api::Http, endpoint.metric_label(may_wait));
-        let answer = async { self.dispatch(endpoint, fields?, &client).await };
-        match answer.await {
+        let dispatched = async { self.dispatch(endpoint, fields?, &client).await };
+        match dispatched.await {
             Ok(LabeledResponse { result_label, response }) => {
                 call.finish_with_label(result_label);
                 Ok(response)

@@ -46,28 +46,29 @@ async fn invalid_arguments_and_unknown_store_are_client_errors() {
         let malformed = (Code::InvalidArgument, 400, "ERR_MALFORMED_REQUEST");
         for seconds in [0, -1, i32::MIN] {
             // The expiry is validated before any other field.
-            let expiry = error_case(|it| {
-                (it.seconds, it.store, it.resource) = (seconds, "nowhere", String::new());
-                it.expected_parts = &["expiry_in_seconds"];
+            let expiry = error_case(|case| {
+                (case.seconds, case.store, case.resource) = (seconds, "nowhere", String::new());
+                case.expected_parts = &["expiry_in_seconds"];
             });
             let (grpc, http, code) = malformed;
             assert_try_lock_fails(&app, &expiry, grpc, http, code).await;
         }
         let (grpc, http, code) = malformed;
-        let resource = error_case(|it| {
-            (it.resource, it.owner, it.store) = (String::new(), String::new(), "nowhere");
-            it.expected_parts = &["resource_id", "nowhere"];
+        let resource = error_case(|case| {
+            (case.resource, case.owner, case.store) = (String::new(), String::new(), "nowhere");
+            case.expected_parts = &["resource_id", "nowhere"];
         });
         assert_try_lock_fails(&app, &resource, grpc, http, code).await;
         assert_unlock_fails(&app, &resource, grpc, http, code).await;
-        let owner = error_case(|it| {
-            (it.owner, it.store) = (String::new(), "nowhere");
-            it.expected_parts = &["lock_owner", "nowhere"];
+        let owner = error_case(|case| {
+            (case.owner, case.store) = (String::new(), "nowhere");
+            case.expected_parts = &["lock_owner", "nowhere"];
         });
         assert_try_lock_fails(&app, &owner, grpc, http, code).await;
         assert_unlock_fails(&app, &owner, grpc, http, code).await;
-        let store =
-            error_case(|it| (it.store, it.resource, it.expected_parts) = ("nowhere", "a||b".into(), &["nowhere"]));
+        let store = error_case(|case| {
+            (case.store, case.resource, case.expected_parts) = ("nowhere", "a||b".into(), &["nowhere"])
+        });
         assert_try_lock_fails(&app, &store, Code::InvalidArgument, 400, "ERR_LOCK_STORE_NOT_FOUND").await;
         assert_unlock_fails(&app, &store, Code::InvalidArgument, 400, "ERR_LOCK_STORE_NOT_FOUND").await;
     }
@@ -77,10 +78,10 @@ async fn invalid_arguments_and_unknown_store_are_client_errors() {
 async fn node_without_store_returns_not_configured() {
     let server = Server::start().await;
     for app in grpc_and_http_apps(&server) {
-        let empty = error_case(|it| (it.resource, it.owner) = (String::new(), String::new()));
+        let empty = error_case(|case| (case.resource, case.owner) = (String::new(), String::new()));
         assert_try_lock_fails(&app, &empty, Code::FailedPrecondition, 500, "ERR_LOCK_STORE_NOT_CONFIGURED").await;
         assert_unlock_fails(&app, &empty, Code::FailedPrecondition, 500, "ERR_LOCK_STORE_NOT_CONFIGURED").await;
-        let expiry = error_case(|it| it.seconds = 0);
+        let expiry = error_case(|case| case.seconds = 0);
         assert_try_lock_fails(&app, &expiry, Code::InvalidArgument, 400, "ERR_MALFORMED_REQUEST").await;
     }
 }
@@ -112,10 +113,10 @@ async fn limit_violation_reports_field_and_limit() {
     let server = Server::start_with(options()).await;
     let name = ["resource_id", "512"].as_slice();
     let cases = [
-        error_case(|it| (it.resource, it.expected_parts) = ("a||b".into(), &["resource_id", "||"])),
-        error_case(|it| (it.resource, it.expected_parts) = ("x".repeat(600), name)),
-        error_case(|it| (it.resource, it.expected_parts) = ("a\nb".into(), &["resource_id", "control"])),
-        error_case(|it| (it.owner, it.expected_parts) = ("x".repeat(300), &["lock_owner", "256"])),
+        error_case(|case| (case.resource, case.expected_parts) = ("a||b".into(), &["resource_id", "||"])),
+        error_case(|case| (case.resource, case.expected_parts) = ("x".repeat(600), name)),
+        error_case(|case| (case.resource, case.expected_parts) = ("a\nb".into(), &["resource_id", "control"])),
+        error_case(|case| (case.owner, case.expected_parts) = ("x".repeat(300), &["lock_owner", "256"])),
     ];
     for app in grpc_and_http_apps(&server) {
         for bad in &cases {
@@ -124,7 +125,7 @@ async fn limit_violation_reports_field_and_limit() {
         }
         for seconds in [86_401, i32::MAX] {
             let expiry =
-                error_case(|it| (it.seconds, it.expected_parts) = (seconds, &["expiry_in_seconds", "86400000"]));
+                error_case(|case| (case.seconds, case.expected_parts) = (seconds, &["expiry_in_seconds", "86400000"]));
             assert_try_lock_fails(&app, &expiry, Code::Internal, 500, "ERR_TRY_LOCK").await;
         }
     }
@@ -135,11 +136,11 @@ async fn missing_or_invalid_app_id_returns_internal_error() {
     let store = DaprStore { app_id: None, ..DaprStore::with_dev_defaults(STORE) };
     let server = Server::start_with(options_with(DaprOptions { stores: vec![store], ..DaprOptions::default() })).await;
     for app in grpc_and_http_apps(&server) {
-        let without_app_id = error_case(|it| it.expected_parts = &["app-id", "header"]);
+        let without_app_id = error_case(|case| case.expected_parts = &["app-id", "header"]);
         assert_try_lock_fails(&app, &without_app_id, Code::Internal, 500, "ERR_TRY_LOCK").await;
         assert_unlock_fails(&app, &without_app_id, Code::Internal, 500, "ERR_UNLOCK").await;
         for app_id in ["a|b".to_owned(), "x".repeat(200)] {
-            let invalid_app_id = error_case(|it| it.expected_parts = &["app-id from the header"]);
+            let invalid_app_id = error_case(|case| case.expected_parts = &["app-id from the header"]);
             assert_try_lock_fails(
                 &app.with_header("dapr-app-id", &app_id),
                 &invalid_app_id,
@@ -159,7 +160,7 @@ async fn node_without_quorum_returns_internal_error() {
     let options = FrontendOptions { call_default: Duration::from_millis(300), ..options() };
     let server = Server::start_without_quorum(options).await;
     for app in grpc_and_http_apps(&server) {
-        let bad = error_case(|it| it.expected_parts = &["no leader", "unreachable: node 2 at 127.0.0.1:1"]);
+        let bad = error_case(|case| case.expected_parts = &["no leader", "unreachable: node 2 at 127.0.0.1:1"]);
         assert_try_lock_fails(&app, &bad, Code::Internal, 500, "ERR_TRY_LOCK").await;
         assert_unlock_fails(&app, &bad, Code::Internal, 500, "ERR_UNLOCK").await;
     }

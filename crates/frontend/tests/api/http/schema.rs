@@ -33,7 +33,9 @@ pub(super) fn find_violation(root: &Value, schema: &Value, value: &Value, path: 
         }
         ("items", rule) => {
             let items = value.as_array()?.iter().enumerate();
-            items.map(|(at, item)| find_violation(root, rule, item, &format!("{path}[{at}]"))).find_map(|flaw| flaw)
+            items
+                .map(|(at, item)| find_violation(root, rule, item, &format!("{path}[{at}]")))
+                .find_map(|violation| violation)
         }
         ("required", Value::Array(names)) => {
             let object = value.as_object()?;
@@ -45,7 +47,7 @@ pub(super) fn find_violation(root: &Value, schema: &Value, value: &Value, path: 
         (annotation, _) if IGNORED_KEYWORDS.contains(&annotation) => None,
         (other, _) => panic!("{path}: what does {other} mean?"),
     });
-    violations.find_map(|flaw| flaw)
+    violations.find_map(|violation| violation)
 }
 
 fn find_property_violation(

@@ -2,7 +2,7 @@
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_state_machine::Role;
 use prost::Message;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -69,7 +69,7 @@ impl<'a> Client<'a> {
     }
 
     /// Sends one operation on a new `Connect` stream.
-    pub(super) async fn stream(&self, operation: Asked) -> Option<Body> {
+    pub(super) async fn stream(&self, operation: OperationKind) -> Option<Body> {
         let operations = vec![v1::Operation { id: 1, timeout_ms: 0, operation: Some(operation) }];
         let mut response: v1::ConnectResponse =
             self.grpc("LockService/Connect", v1::ConnectRequest { operations }).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
 use leasehold_proto::v1::answer::Answer as Body;
-use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_proto::{dapr, v1};
 use leasehold_state_machine::TokenHash;
 use serde_json::json;
@@ -59,7 +59,7 @@ pub(super) fn next_number() -> u64 {
 macro_rules! send {
     ($probe:ident, $method:literal, $variant:ident, $request:expr) => {
         if $probe.api == Api::Stream {
-            let Body::$variant(response) = $probe.client.stream(Asked::$variant($request)).await? else {
+            let Body::$variant(response) = $probe.client.stream(OperationKind::$variant($request)).await? else {
                 panic!($method)
             };
             response

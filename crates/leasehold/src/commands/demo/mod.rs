@@ -33,7 +33,7 @@ pub(crate) struct DemoArgs {
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The nodes serve a Dapr store, so that the user can try it after the demo.
-const CLUSTER_LAYOUT: LocalClusterOptions<'_> = LocalClusterOptions {
+const CLUSTER_OPTIONS: LocalClusterOptions<'_> = LocalClusterOptions {
     dir_prefix: "leasehold-demo-",
     parent_dir: None,
     prefer_default_ports: true,
@@ -60,13 +60,13 @@ pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
 
 /// Starts all nodes on the default ports. Retries with free ports if another process binds one of them first.
 async fn start_cluster(count: u64, secure_demo: Option<&SecureDemo>) -> Result<LocalCluster, Failure> {
-    let mut flags = CLUSTER_LAYOUT.flags.to_vec();
+    let mut flags = CLUSTER_OPTIONS.flags.to_vec();
     flags.extend(secure_demo.iter().flat_map(|secure_demo| ["--secret-file", secure_demo.secret_path()]));
-    let layout = LocalClusterOptions { flags: &flags, ..CLUSTER_LAYOUT };
-    let mut nodes = LocalCluster::prepare(count, layout)?;
+    let options = LocalClusterOptions { flags: &flags, ..CLUSTER_OPTIONS };
+    let mut nodes = LocalCluster::prepare(count, options)?;
     if !nodes.start_all().await? {
         nodes.kill_all().await;
-        nodes = LocalCluster::prepare(count, LocalClusterOptions { prefer_default_ports: false, ..layout })?;
+        nodes = LocalCluster::prepare(count, LocalClusterOptions { prefer_default_ports: false, ..options })?;
         nodes.start_all().await?;
     }
     Ok(nodes)

@@ -235,8 +235,8 @@ async fn run_and_release(
             return Ok(Ok(Exit::LockLost));
         }
         CommandOutcome::Exited { code, is_stop_requested } => (Ok(Exit::Code(code)), true, is_stop_requested),
-        CommandOutcome::Signaled { signal, was_received: told, is_stop_requested } => {
-            (Err(signal), told, is_stop_requested)
+        CommandOutcome::Signaled { signal, was_received: signal_was_received, is_stop_requested } => {
+            (Err(signal), signal_was_received, is_stop_requested)
         }
     };
     // If a lock was lost before the command exited, the end of its work was unprotected.

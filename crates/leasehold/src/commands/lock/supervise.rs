@@ -60,7 +60,7 @@ pub(super) async fn supervise(
     };
     // Adopt the reaper's descendants if it dies. Some containers do not permit this.
     let _best_effort = set_child_subreaper(Some(getpid()));
-    let mut job_signals = Signals::listen_for_forwarded()?;
+    let mut forwarded_signals = Signals::listen_for_forwarded()?;
     let ControlChannel { instructions, mut reports, reaper_ends } = ControlChannel::new(connection).map_err(failed)?;
     let mut supervisor = Supervisor::new(held_locks, instructions);
     let mut reaper = supervisor.start_reaper(&reaper_ends, command, environment).map_err(failed)?;
@@ -83,8 +83,8 @@ pub(super) async fn supervise(
             },
             // Until the first report, this process holds the write end too, so the reaper's exit does not cause an EOF.
             _ = reaper.wait(), if reaper_ends.is_some() => break,
-            signal = signals.next() => supervisor.handle_stop_signal(signal),
-            signal = job_signals.next() => supervisor.handle_job_signal(signal),
+            signal = signals.next() => supervisor.handle_termination_signal(signal),
+            signal = forwarded_signals.next() => supervisor.handle_forwarded_signal(signal),
             loss = held_locks.guard.lost(), if !supervisor.is_lock_lost => supervisor.handle_loss(&loss),
             _ = deadline_ticker.tick() => supervisor.update_deadline(),
         }
@@ -98,8 +98,8 @@ pub(super) async fn supervise(
     loop {
         tokio::select! {
             biased;
-            signal = signals.next() => supervisor.handle_stop_signal(signal),
-            signal = job_signals.next() => supervisor.record_signal(signal),
+            signal = signals.next() => supervisor.handle_termination_signal(signal),
+            signal = forwarded_signals.next() => supervisor.record_signal(signal),
             () = std::future::ready(()) => break,
         }
     }
@@ -220,14 +220,14 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Forwards a termination signal to the command.
-    fn handle_stop_signal(&mut self, signal: Signal) {
+    fn handle_termination_signal(&mut self, signal: Signal) {
         // SIGHUP is not a stop request, because many programs use it to reload their settings.
         self.is_stop_requested |= signal != Signal::HUP;
         self.record_signal(signal);
         self.instructions.send(&Instruction::Signal(signal));
     }
 
-    fn handle_job_signal(&mut self, signal: Signal) {
+    fn handle_forwarded_signal(&mut self, signal: Signal) {
         self.received_signals.push(signal);
         // This job may be in the foreground again.
         if signal == Signal::CONT

@@ -200,7 +200,7 @@ impl Cluster {
     }
 
     /// Returns the client, peer and HTTP addresses of each node, in that order.
-    pub(crate) fn ports(&self) -> Vec<&str> {
+    pub(crate) fn listen_addresses(&self) -> Vec<&str> {
         let is_port = |flag: &str| ["--listen", "--peer-listen", "--http-listen"].contains(&flag);
         let pairs = self.arguments.iter().flat_map(|words| words.windows(2));
         pairs.filter(|pair| is_port(&pair[0])).map(|pair| pair[1].as_str()).collect()

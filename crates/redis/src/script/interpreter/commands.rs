@@ -58,7 +58,7 @@ impl Interpreter<'_> {
         let call = match KeyOperation::parse(spec.name, args) {
             Ok(call) => call,
             Err(error @ ArgumentError::Invalid(_)) => return Ok(Err(error.into_message())),
-            Err(ArgumentError::Unsupported(what)) => return Err(self.unsupported(line, what)),
+            Err(ArgumentError::Unsupported(reason)) => return Err(self.unsupported(line, reason)),
         };
         let keys = self.declared_key_indices(line, &call.keys)?;
         match self.keyspace.execute(&call.operation, &keys, from_client)? {
@@ -91,8 +91,8 @@ impl Interpreter<'_> {
             self.charge_steps_for_bytes(key.len())?;
             let Some(index) = self.key_indices.get(key) else {
                 let key = printable(key);
-                let what = format!("on line {line} it uses the key '{key}', which is not in KEYS");
-                return Err(self.rejection("undeclared_key", what));
+                let reason = format!("on line {line} it uses the key '{key}', which is not in KEYS");
+                return Err(self.rejection("undeclared_key", reason));
             };
             indices.push(*index);
         }

@@ -21,23 +21,23 @@ enum InfixOp {
 
 /// Returns the operator for `symbol`, with its left and right precedence.
 fn infix_operator(symbol: &str) -> Option<(InfixOp, u8, u8)> {
-    let other = |operator, left, right| Some((InfixOp::Binary(operator), left, right));
+    let binary = |operator, left, right| Some((InfixOp::Binary(operator), left, right));
     match symbol {
         "or" => Some((InfixOp::Or, 1, 1)),
         "and" => Some((InfixOp::And, 2, 2)),
-        "==" => other(BinaryOp::Equal, 3, 3),
-        "~=" => other(BinaryOp::NotEqual, 3, 3),
-        "<" => other(BinaryOp::Less, 3, 3),
-        "<=" => other(BinaryOp::LessOrEqual, 3, 3),
-        ">" => other(BinaryOp::Greater, 3, 3),
-        ">=" => other(BinaryOp::GreaterOrEqual, 3, 3),
-        ".." => other(BinaryOp::Concatenate, 5, 4),
-        "+" => other(BinaryOp::Add, 6, 6),
-        "-" => other(BinaryOp::Subtract, 6, 6),
-        "*" => other(BinaryOp::Multiply, 7, 7),
-        "/" => other(BinaryOp::Divide, 7, 7),
-        "%" => other(BinaryOp::Modulo, 7, 7),
-        "^" => other(BinaryOp::Power, 10, 9),
+        "==" => binary(BinaryOp::Equal, 3, 3),
+        "~=" => binary(BinaryOp::NotEqual, 3, 3),
+        "<" => binary(BinaryOp::Less, 3, 3),
+        "<=" => binary(BinaryOp::LessOrEqual, 3, 3),
+        ">" => binary(BinaryOp::Greater, 3, 3),
+        ">=" => binary(BinaryOp::GreaterOrEqual, 3, 3),
+        ".." => binary(BinaryOp::Concatenate, 5, 4),
+        "+" => binary(BinaryOp::Add, 6, 6),
+        "-" => binary(BinaryOp::Subtract, 6, 6),
+        "*" => binary(BinaryOp::Multiply, 7, 7),
+        "/" => binary(BinaryOp::Divide, 7, 7),
+        "%" => binary(BinaryOp::Modulo, 7, 7),
+        "^" => binary(BinaryOp::Power, 10, 9),
         _ => None,
     }
 }

@@ -41,11 +41,11 @@ async fn main() -> Result<ExitCode> {
     let bin_dir = profile_dir()?;
     let dir = bin_dir.parent().context("the programs lie in no target folder")?.join("evidence");
     std::fs::create_dir_all(&dir)?;
-    let parts = long_tiers()?;
+    let tiers = long_tiers()?;
     let mut results = SliceResults::read(&dir.join("results.json"), &source_fingerprint(&workspace)?)?;
-    let wanted = selected_slices(&arguments, &parts, &workspace)?;
+    let selected = selected_slices(&arguments, &tiers, &workspace)?;
     if arguments.list {
-        for slice in wanted {
+        for slice in selected {
             let outcome = results.outcomes.get(&slice.name);
             let state = outcome.map_or("left", |outcome| if outcome.passed { "passed" } else { "FAILED" });
             println!("{state:<7} {}", slice.name);
@@ -53,7 +53,7 @@ async fn main() -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let mut failed = Vec::new();
-    for slice in wanted {
+    for slice in selected {
         if !arguments.again && results.has_passed(&slice.name) {
             continue;
         }
@@ -69,7 +69,7 @@ async fn main() -> Result<ExitCode> {
         }
         results.record(&slice.name, outcome)?;
     }
-    println!("{}", summary_table(&parts, &results));
+    println!("{}", summary_table(&tiers, &results));
     if failed.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }

@@ -110,10 +110,10 @@ impl Summary {
 
     /// Returns the cells of fault × role × phase that were never hit.
     fn uncovered_cells(&self) -> Vec<String> {
-        let fault_counts =
+        let enabled_faults =
             InjectedFault::all().filter(|injected| !self.arguments.without_faults.contains(&injected.fault));
         let coverage_cells =
-            fault_counts.flat_map(|injected| Phase::ALL.into_iter().map(move |phase| (injected, phase)));
+            enabled_faults.flat_map(|injected| Phase::ALL.into_iter().map(move |phase| (injected, phase)));
         let missing = coverage_cells.filter(|cell| !self.coverage_cells.contains_key(cell));
         missing.map(|(injected, phase)| format!("{} {} {phase}", injected.fault, role_name(injected))).collect()
     }

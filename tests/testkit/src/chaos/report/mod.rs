@@ -132,7 +132,7 @@ impl RunReport {
         leaders: &[LeaderChange],
         coverage: &Coverage,
     ) -> Self {
-        let records = &data.verdict.evidence.history.records;
+        let records = &data.verdict.checker_input.history.records;
         let offset_ms = |moment: Moment| ms_since(moment, data.started);
         let calls = || records.iter().filter(|record| record.is_call());
         let count_responses =

@@ -89,7 +89,7 @@ fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGr
         (grant.begin, grant.granted_by) = (grant.begin.min(record.invoked_at), grant.granted_by.min(granted_by));
     }
     for record in records {
-        let (Response::Read { holders, .. }, Some(complete)) = (&record.response, record.completed_at) else {
+        let (Response::Read { holders, .. }, Some(completed_at)) = (&record.response, record.completed_at) else {
             continue;
         };
         for holder in holders {
@@ -99,10 +99,10 @@ fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGr
                 lease: None,
                 replaces: None,
                 begin: Moment::default(),
-                granted_by: complete,
+                granted_by: completed_at,
                 token_history: facts.tokens.get(&holder.token),
             });
-            grant.granted_by = grant.granted_by.min(complete);
+            grant.granted_by = grant.granted_by.min(completed_at);
         }
     }
     known.into_values().collect()
@@ -159,7 +159,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         self.add(operation, grant.begin, Some(grant.granted_by));
         let mut earliest_end = grant.lease.map_or(grant.begin, |lease| self.leases.earliest_expiry(lease, grant.begin));
         let release_calls: Vec<&'a Record> =
-            grant.token_history.into_iter().flat_map(|seen| seen.release_calls.iter().copied()).collect();
+            grant.token_history.into_iter().flat_map(|history| history.release_calls.iter().copied()).collect();
         let (mut known_end, mut released) = (false, false);
         for record in release_calls {
             match (&record.call, &record.response) {
@@ -168,7 +168,8 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                     if released {
                         self.add_completed(record, Operation::IsNotHolder(token));
                     } else {
-                        let first = grant.token_history.map_or(record, |seen| seen.earliest_possible_release(record));
+                        let first =
+                            grant.token_history.map_or(record, |history| history.earliest_possible_release(record));
                         self.add(Operation::Release(token), first.invoked_at, record.completed_at);
                     }
                     (known_end, released) = (true, true);
@@ -212,7 +213,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
 
     /// Adds the read-only operation that a record implies, if any.
     fn add_observation(&mut self, record: &'a Record, blockers: &UnobservedBlockers) {
-        let Some(complete) = record.completed_at else { return };
+        let Some(completed_at) = record.completed_at else { return };
         match (&record.call, &record.response) {
             (Call::Get, Response::Read { holders, .. }) => {
                 let shown: BTreeSet<TokenNumber> =
@@ -237,7 +238,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                 }
             }
             (Call::Acquire(acquire), Response::Held) if is_single_try_lock(acquire) => {
-                if blockers.overlaps(record.invoked_at, complete) {
+                if blockers.overlaps(record.invoked_at, completed_at) {
                     self.history.skipped_denials += 1;
                 } else {
                     self.add_completed(record, Operation::Denied(acquire.mode));
@@ -284,7 +285,7 @@ impl UnobservedBlockers {
         let delayed = |record: &&&Record| {
             let replaced = record.as_grant().and_then(|(acquire, ..)| acquire.replaces);
             replaced.is_some_and(|replaced| {
-                let before = facts.tokens.get(&replaced).and_then(|seen| seen.acquire()?.as_grant());
+                let before = facts.tokens.get(&replaced).and_then(|history| history.acquire()?.as_grant());
                 before.is_none_or(|(before, ..)| before.lock_delay_ms > 0 || before.replaces.is_some())
             })
         };

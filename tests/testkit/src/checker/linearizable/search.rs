@@ -190,11 +190,11 @@ impl<'a> Search<'a> {
         let mut at = self.events[HEAD].next;
         while at != blocked_event {
             let Event { operation, next, .. } = self.events[at];
-            let counts = match self.intervals[operation].operation {
+            let is_relevant = match self.intervals[operation].operation {
                 Operation::Grant { token, .. } => token == self.lock.next_token(),
                 ref other => other.is_read_only(),
             };
-            if counts && is_blocked(operation) {
+            if is_relevant && is_blocked(operation) {
                 return true;
             }
             at = next;

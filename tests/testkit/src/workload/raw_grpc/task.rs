@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_client::CancellationToken;
 use leasehold_platform::random;
-use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -235,7 +235,7 @@ impl ClientTask {
                     continue;
                 }
                 *in_flight -= 1;
-                if let Some(Acquired::Granted(granted)) = result.response.and_then(|response| response.result) {
+                if let Some(AcquireResult::Granted(granted)) = result.response.and_then(|response| response.result) {
                     return Some(granted);
                 }
             }
@@ -259,14 +259,14 @@ impl ClientTask {
     /// Holds the locks for a while and sometimes renews them. The other sends are aborted immediately, after a renewal,
     /// or never.
     async fn hold(&mut self, mut held: HeldGrants) {
-        let dropped = self.random.random_range(0..5);
-        if dropped < 3 {
+        let abort_choice = self.random.random_range(0..5);
+        if abort_choice < 3 {
             held.abort_other_sends();
         }
-        if held.local_deadline.is_none() || dropped == 3 || self.random.random_ratio(1, 4) {
+        if held.local_deadline.is_none() || abort_choice == 3 || self.random.random_ratio(1, 4) {
             self.renew(&mut held).await;
         }
-        if dropped == 3 {
+        if abort_choice == 3 {
             held.abort_other_sends();
         }
         for _ in 0..self.random.random_range(1..4) {

@@ -61,18 +61,18 @@ pub(crate) fn prepare_upgrade<B>(request: &mut Request<B>, shutdown: ShutdownHan
 
 /// Authenticates the client, accepts the upgrade and spawns the connection's task.
 pub(super) fn accept(calls: &Arc<CallHandler>, peer: Peer, mut request: Request) -> Result<Response, HttpError> {
-    let caller =
+    let client =
         ClientContext { api: Api::WebSocket, ..HttpClient::authenticate(peer, request.headers(), calls).identity };
     let call = CallTimer::start(Api::WebSocket, ENDPOINT_NAME);
-    let accepted = upgrade(calls, caller, &mut request);
+    let accepted = upgrade(calls, client, &mut request);
     match &accepted {
         Ok(_) => call.finish_with_label("ok"),
-        Err(error) => error.record_failure(call, &caller),
+        Err(error) => error.record_failure(call, &client),
     }
     accepted
 }
 
-fn upgrade(calls: &Arc<CallHandler>, caller: ClientContext, request: &mut Request) -> Result<Response, HttpError> {
+fn upgrade(calls: &Arc<CallHandler>, client: ClientContext, request: &mut Request) -> Result<Response, HttpError> {
     let extensions = request.extensions_mut();
     let on_upgrade = extensions.remove::<OnUpgrade>().zip(extensions.remove::<ShutdownHandle>());
     let headers = request.headers();
@@ -83,14 +83,14 @@ fn upgrade(calls: &Arc<CallHandler>, caller: ClientContext, request: &mut Reques
     else {
         return Err(HttpError::NotWebSocket);
     };
-    caller.check_authenticated(&calls.node().state())?;
-    let share = calls.quotas.streams.try_acquire(calls.quota_class(caller.principal))?;
+    client.check_authenticated(&calls.node().state())?;
+    let share = calls.quotas.streams.try_acquire(calls.quota_class(client.principal))?;
     let calls = Arc::clone(calls);
     runtime::spawn(async move {
         let _share = share;
         // The upgrade fails if the client has already disconnected.
         if let Ok(upgraded) = on_upgrade.await {
-            task::serve(TokioIo::new(upgraded), calls, caller, &shutdown.stop.child_token()).await;
+            task::serve(TokioIo::new(upgraded), calls, client, &shutdown.stop.child_token()).await;
         }
         drop(shutdown);
     });

@@ -67,7 +67,7 @@ struct FinishedHold {
 
 struct WebSocketTask {
     calls: Arc<CallHandler>,
-    caller: ClientContext,
+    client: ClientContext,
     leader: watch::Receiver<Option<u64>>,
     /// Requests that have been read but not started.
     queued: std::vec::IntoIter<Request>,
@@ -79,7 +79,7 @@ struct WebSocketTask {
 }
 
 /// Serves the connection until it fails, or until `stop` is canceled and the last response is sent.
-pub(super) async fn serve<S>(stream: S, calls: Arc<CallHandler>, caller: ClientContext, stop: &CancellationToken)
+pub(super) async fn serve<S>(stream: S, calls: Arc<CallHandler>, client: ClientContext, stop: &CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -92,7 +92,7 @@ where
         long_polls: 0,
         responses: ResponseBuffer::default(),
         calls,
-        caller,
+        client,
     };
     let Some(frame) = task.run(&mut socket, stop).await else { return };
     drop(task);
@@ -120,7 +120,7 @@ impl WebSocketTask {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let (mut stopped, mut is_stopping) = (pin!(stop.cancelled()), false);
-        let mut settled = Vec::new();
+        let mut completed = Vec::new();
         self.send_next_message(socket).await?;
         loop {
             self.start_queued();
@@ -132,8 +132,8 @@ impl WebSocketTask {
             }
             tokio::select! {
                 biased;
-                () = self.commands.wait_for_completions(&mut settled), if !self.commands.is_empty() => {
-                    settled.drain(..).for_each(|settled| self.finish_command(settled));
+                () = self.commands.wait_for_completions(&mut completed), if !self.commands.is_empty() => {
+                    completed.drain(..).for_each(|completed| self.finish_command(completed));
                 }
                 Some(finished) = self.running.next(), if !self.running.is_empty() => self.finish_hold(finished),
                 () = &mut stopped, if !is_stopping => is_stopping = true,
@@ -188,7 +188,7 @@ impl WebSocketTask {
             Err(Error::Utf8(_)) => return Err(Some(close_frame(CloseCode::Invalid, "a message is not UTF-8"))),
             Err(_) => return Err(None),
         };
-        if self.caller.check_authenticated(&self.calls.node().state()).is_err() {
+        if self.client.check_authenticated(&self.calls.node().state()).is_err() {
             return Err(Some(close_frame(
                 CloseCode::Policy,
                 "the token is missing or revoked: reconnect with a valid one",
@@ -215,16 +215,16 @@ impl WebSocketTask {
         while self.has_capacity()
             && let Some(request) = self.queued.next()
         {
-            self.caller.count_if_anonymous();
+            self.client.count_if_anonymous();
             let n = request.n;
             let (name, operation) = request.into_operation();
-            let call = CallTimer::with_start_time(time.started_at(), self.caller.api, name);
+            let call = CallTimer::with_start_time(time.started_at(), self.client.api, name);
             match operation {
                 Ok(Operation::Hold(message)) => self.start_hold(n, call, message, time),
-                Ok(Operation::Release(message)) => match self.calls.validate_end_hold(&message, &self.caller) {
+                Ok(Operation::Release(message)) => match self.calls.validate_end_hold(&message, &self.client) {
                     Ok(end) => {
                         let command = SingleCommandRequest { n, call, hold: None };
-                        self.commands.submit(command, self.caller.principal, end, time.deadline());
+                        self.commands.submit(command, self.client.principal, end, time.deadline());
                     }
                     Err(error) => self.fail(n, call, &error.into()),
                 },
@@ -239,7 +239,7 @@ impl WebSocketTask {
         }
         let validated = self.admit_long_poll(&mut message).and_then(|share| {
             let was_long_poll = message.wait_ms() > 0;
-            Ok((share, was_long_poll, self.calls.validate_hold(message, &self.caller)?))
+            Ok((share, was_long_poll, self.calls.validate_hold(message, &self.client)?))
         });
         let (share, was_long_poll, hold) = match validated {
             Ok(validated) => validated,
@@ -248,13 +248,13 @@ impl WebSocketTask {
         if hold.is_single_command() {
             let (operation, pending) = hold.into_command();
             let command = SingleCommandRequest { n, call, hold: Some(pending) };
-            return self.commands.submit(command, self.caller.principal, operation, time.deadline());
+            return self.commands.submit(command, self.client.principal, operation, time.deadline());
         }
         self.long_polls += usize::from(was_long_poll);
-        let (calls, caller) = (Arc::clone(&self.calls), self.caller);
+        let (calls, client) = (Arc::clone(&self.calls), self.client);
         self.running.push(Box::pin(async move {
             let _share = share;
-            FinishedHold { n, call, state: calls.run_hold(hold, time, caller).await, was_long_poll }
+            FinishedHold { n, call, state: calls.run_hold(hold, time, client).await, was_long_poll }
         }));
     }
 
@@ -274,7 +274,7 @@ impl WebSocketTask {
                 Err(CallError::LimitReached { limit: "stream_waits_max", max })
             };
         }
-        let quota_class = self.calls.quota_class(self.caller.principal);
+        let quota_class = self.calls.quota_class(self.client.principal);
         let share = self.calls.quotas.waits.try_acquire(quota_class).ok().filter(|_| has_capacity);
         if share.is_none() {
             message.wait_ms = Some(0);
@@ -287,7 +287,7 @@ impl WebSocketTask {
         (SingleCommandRequest { n, call, hold }, submitted): Completion<SingleCommandRequest>,
     ) {
         if let Some(hold) = hold {
-            let state = self.calls.hold_state(&hold, submitted, &self.caller);
+            let state = self.calls.hold_state(&hold, submitted, &self.client);
             return self.finish_hold(FinishedHold { n, call, state, was_long_poll: false });
         }
         match end_hold_response(submitted) {
@@ -311,7 +311,7 @@ impl WebSocketTask {
     }
 
     fn fail(&mut self, n: u64, call: CallTimer, error: &HttpError) {
-        error.record_failure(call, &self.caller);
+        error.record_failure(call, &self.client);
         self.responses.push_error(n, error);
     }
 }
