@@ -3,7 +3,7 @@
 /// The maximum number of bytes of a word that a message includes.
 const DISPLAYED_BYTES_MAX: usize = 128;
 
-/// Truncates a word and replaces non-printable bytes with `?`.
+/// Truncates an argument and replaces non-printable bytes with `?`.
 pub(crate) fn printable(word: &[u8]) -> String {
     let truncated = &word[..word.len().min(DISPLAYED_BYTES_MAX)];
     truncated

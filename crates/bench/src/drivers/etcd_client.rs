@@ -96,7 +96,7 @@ struct KeyRequest {
     key: Vec<u8>,
 }
 
-/// An `EQUAL` comparison on etcd's `OP_CREATE` target: the key's create revision, which is 0 if the key does not exist.
+/// An `EQUAL` comparison on etcd's `CREATE` target: the key's create revision, which is 0 if the key does not exist.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Compare {
     #[prost(int32, tag = "1")]

@@ -1,4 +1,4 @@
-//! The files in a data directory, and backups. [`data_dir`] lists the files.
+//! The files in a data directory, and backups. `data_dir` lists the files.
 
 mod backend;
 pub(crate) mod backup;

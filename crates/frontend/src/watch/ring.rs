@@ -65,8 +65,8 @@ impl EventChunk<EntryEvents> {
 pub(crate) struct EventGap {
     /// The oldest revision from which a watch can resume.
     pub(crate) oldest: Revision,
-    /// Whether the revision precedes the start of the ring, because a snapshot skipped the events or the node started
-    /// after them.
+    /// Whether the requested revision precedes the start of the ring, because a snapshot skipped the events or the node
+    /// started after them.
     pub(crate) skipped: bool,
 }
 

@@ -233,7 +233,7 @@ impl<'de> Deserialize<'de> for Request {
 pub(crate) enum RequestState {
     Waiting {
         waiter: WaiterId,
-        /// See [`Request::asked_again`].
+        /// See [`Request::was_resent`].
         #[serde(skip)]
         resent: bool,
     },

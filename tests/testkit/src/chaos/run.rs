@@ -75,7 +75,7 @@ pub struct ChaosOutcome {
     pub matches_expectation: bool,
 }
 
-/// Performs a run. If namespaces are used, the process must be in the hub. An interrupted run cleans up after itself.
+/// Performs a run. If network namespaces are used, the process must be in the hub. An interrupted run cleans up after itself.
 pub async fn run(target: Arc<dyn Target>, capabilities: Capabilities, options: &RunOptions) -> Result<ChaosOutcome> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {

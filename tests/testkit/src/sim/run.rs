@@ -136,7 +136,6 @@ impl InjectedFault {
 /// The result of simulating one seed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SimOutcome {
-    /// The seed.
     pub seed: u64,
     /// The invariant violations found.
     pub violations: Vec<String>,
