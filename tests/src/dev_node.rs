@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
@@ -10,6 +11,13 @@ use serde_json::Value;
 
 /// The gRPC and HTTP addresses used in the documentation.
 const DEFAULT_ADDRESSES: [&str; 2] = ["127.0.0.1:7400", "127.0.0.1:7402"];
+
+/// Hold this while `leasehold dev` starts, and while `leasehold demo` runs. Both prefer the default ports, and the demo
+/// frees them between killing a node and restarting it.
+pub fn lock_default_ports() -> MutexGuard<'static, ()> {
+    static DEFAULT_PORTS: Mutex<()> = Mutex::new(());
+    DEFAULT_PORTS.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// A `leasehold dev` process that is killed on drop.
 #[derive(Debug)]
@@ -23,6 +31,7 @@ impl DevNode {
     /// Starts a node on free ports.
     pub fn start() -> Result<Self> {
         let mut command = Command::new(leasehold_binary()?);
+        let _ports = lock_default_ports();
         let mut child = command.arg("dev").stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let mut output_lines = BufReader::new(child.stdout.take().context("a pipe")?).lines();
         let mut dev = Self { child, addresses: Default::default() };

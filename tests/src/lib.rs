@@ -8,5 +8,5 @@ mod run;
 pub mod transcript;
 
 pub use code_blocks::{CodeBlock, code_blocks};
-pub use dev_node::DevNode;
+pub use dev_node::{DevNode, lock_default_ports};
 pub use run::{TestRun, acquire_cluster_permit, test_seed};

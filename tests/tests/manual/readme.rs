@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_tests::{DevNode, code_blocks, programs};
+use leasehold_tests::{DevNode, code_blocks, lock_default_ports, programs};
 use serde_json::{Deserializer, Value};
 
 fn repo_root() -> PathBuf {
@@ -83,6 +83,7 @@ fn readme_rust_snippet_matches_compiled_example() -> Result<()> {
 
 #[test]
 fn demo_command_prints_expected_steps() -> Result<()> {
+    let _ports = lock_default_ports();
     let mut demo = Command::new(leasehold_binary()?)
         .args(["demo", "--exit"])
         .stdout(Stdio::piped())

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::tools;
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_tests::transcript::IdMap;
+use leasehold_tests::{lock_default_ports, transcript::IdMap};
 
 /// The ports used in the documentation, with the labels under which `leasehold dev` prints its own.
 const PAGE_PORTS: [(&str, &str); 3] = [("7400", "gRPC"), ("7402", "HTTP"), ("7403", "Redis")];
@@ -26,6 +26,7 @@ struct RedisDevNode {
 impl RedisDevNode {
     fn start() -> Result<Self> {
         let mut command = Command::new(leasehold_binary()?);
+        let _ports = lock_default_ports();
         let mut child = command.arg("dev").stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let stdout = BufReader::new(child.stdout.take().context("a pipe")?);
         let mut dev = Self { child, ports: Vec::new() };
