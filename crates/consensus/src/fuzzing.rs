@@ -10,14 +10,14 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteR
 use prost::Message;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
-use crate::integrity::divergence;
+use crate::integrity::driver::hashes;
 use crate::leader::forward;
 use crate::storage::identity::Identity;
 use crate::storage::log::fuzzing as log_store;
 use crate::transport::{
     CLUSTER_HEADER, FROM_HEADER, PeerId, TO_HEADER, convert, parse_cluster_header, parse_peer_header,
 };
-use crate::types::{BatchBytes, Entry, LeaderId, LogId, Member, Membership, Term, Vote};
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, Member, Membership, RaftId, Term, Vote};
 
 /// A fuzz target: its name, a function that runs an input and returns whether it was valid, and a function that returns
 /// seeds.
@@ -34,7 +34,7 @@ pub const TARGETS: &[Target] = &[
     ("peer_headers", run_peer_headers, peer_header_seeds),
 ];
 
-const LEADER: LeaderId = LeaderId { term: Term(3), node_id: 1 };
+const LEADER: LeaderId = LeaderId { term: Term(3), node_id: RaftId(1) };
 
 fn log_id(index: u64) -> LogId {
     LogId { leader_id: LEADER, index }
@@ -51,8 +51,8 @@ fn membership() -> Membership {
         incarnation: id << 40,
         level_max: 2,
     };
-    let nodes = (1..=3).map(|id| (id, member(id))).collect::<std::collections::BTreeMap<_, _>>();
-    Membership::new(vec![[1, 2, 3].into()], nodes).expect("all voters are there")
+    let nodes = (1..=3).map(|id| (RaftId(id), member(id))).collect::<std::collections::BTreeMap<_, _>>();
+    Membership::new(vec![[RaftId(1), RaftId(2), RaftId(3)].into()], nodes).expect("all voters are there")
 }
 
 /// Returns entries of every kind.
@@ -80,11 +80,12 @@ fn run_memberships(data: &[u8]) -> bool {
 }
 
 fn membership_seeds() -> Vec<Vec<u8>> {
-    let joint = Membership::new(vec![[1, 2].into(), [2, 3].into()], membership_nodes()).expect("all voters are there");
+    let joint = Membership::new(vec![[RaftId(1), RaftId(2)].into(), [RaftId(2), RaftId(3)].into()], membership_nodes())
+        .expect("all voters are there");
     vec![codec::encode(&membership()), codec::encode(&joint)]
 }
 
-fn membership_nodes() -> std::collections::BTreeMap<u64, Member> {
+fn membership_nodes() -> std::collections::BTreeMap<RaftId, Member> {
     membership().nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
 
@@ -96,7 +97,7 @@ fn run_identities(data: &[u8]) -> bool {
 }
 
 fn identity_seeds() -> Vec<Vec<u8>> {
-    let identity = |cluster| codec::encode(&Identity { node_id: 2, incarnation: 77, cluster });
+    let identity = |cluster| codec::encode(&Identity { node_id: RaftId(2), incarnation: 77, cluster });
     vec![identity(None), identity(Some(ClusterId(1 << 100)))]
 }
 
@@ -187,7 +188,7 @@ fn check_transfer_leader_request(bytes: &[u8]) -> bool {
 fn check_state_hashes_response(bytes: &[u8]) -> bool {
     let Ok(message) = pb::StateHashesResponse::decode(bytes) else { return false };
     let hash_count = message.hashes.len();
-    divergence::from_pb(message).len() <= hash_count
+    hashes::from_pb(message).len() <= hash_count
 }
 
 fn peer_message_seeds() -> Vec<Vec<u8>> {
@@ -252,8 +253,8 @@ fn run_peer_headers(data: &[u8]) -> bool {
 }
 
 fn peer_header_seeds() -> Vec<Vec<u8>> {
-    let [from, to] =
-        [(1, 77), (u64::MAX, u64::MAX)].map(|(node, incarnation)| PeerId { node, incarnation }.to_header());
+    let [from, to] = [(1, 77), (u64::MAX, u64::MAX)]
+        .map(|(node, incarnation)| PeerId { node: RaftId(node), incarnation }.to_header());
     let seed = [from.as_bytes(), to.as_bytes(), ClusterId(1 << 90).to_string().as_bytes()].join(&b'\n');
     vec![seed, [from.as_bytes(), to.as_bytes()].join(&b'\n')]
 }

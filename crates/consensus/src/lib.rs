@@ -38,4 +38,6 @@ pub use storage::identity::{belongs_to_cluster, is_data_dir};
 pub use transport::links::Measurements;
 pub use types::audit::AUDIT_TARGET;
 pub use types::histogram::HistogramSnapshot;
-pub use types::{OptionsError, ReadError, Role, StartError, StopReason, SubmitError, build_id, clock, runtime};
+pub use types::{
+    NodeNumber, OptionsError, RaftId, ReadError, Role, StartError, StopReason, SubmitError, build_id, clock, runtime,
+};

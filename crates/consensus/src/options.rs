@@ -9,14 +9,14 @@ use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN, LEVEL_RESTORE};
 
 use crate::storage::Storage;
 use crate::storage::backup::Backup;
-use crate::types::OptionsError;
 use crate::types::clock::Clock;
+use crate::types::{NodeNumber, OptionsError};
 
 /// Everything that a node needs to start. Addresses are `HOST:PORT`.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
     /// This node's number. It stays the same when the data directory is replaced.
-    pub node_id: u64,
+    pub node_id: NodeNumber,
     /// Directory for the log, the checkpoint, the snapshots and the identity. Must not be shared with another node.
     pub data_dir: PathBuf,
     /// The address that peers connect to. Must equal the entry for `node_id` in `peers`.
@@ -24,7 +24,7 @@ pub struct NodeOptions {
     /// The address that clients connect to, as shown in the cluster status.
     pub client_address: String,
     /// The peer addresses of all members of a new cluster, including this node.
-    pub peers: BTreeMap<u64, String>,
+    pub peers: BTreeMap<NodeNumber, String>,
     /// Whether to bootstrap a new cluster once all peers report that they are new.
     pub bootstrap: bool,
     /// Whether to join an existing cluster that this node is not yet a member of.

@@ -32,7 +32,7 @@ use crate::storage::descriptors;
 use crate::storage::format_level::UnsupportedLevel;
 use crate::types::runtime::spawn_blocking;
 use crate::types::{
-    BatchBytes, LogId, Member, Outcomes, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
+    BatchBytes, LogId, Member, Outcomes, RaftId, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
 };
 
 /// Maximum delay per entry while a snapshot has pinned the checkpoint for too long.
@@ -45,13 +45,13 @@ pub(crate) struct Applier {
     checkpointer: Arc<Checkpointer>,
     snapshots: Arc<SnapshotStore>,
     state_ahead: Arc<StateAheadOfLog>,
-    node_id: u64,
+    node_id: RaftId,
     throttle: ApplyThrottle,
 }
 
 impl Applier {
     pub(crate) fn new(
-        node_id: u64,
+        node_id: RaftId,
         published: Arc<PublishedState>,
         checkpointer: Arc<Checkpointer>,
         snapshots: Arc<SnapshotStore>,
@@ -73,7 +73,7 @@ impl Applier {
 
     /// Starts the leader clock once this node has applied an entry that it wrote as the leader.
     fn start_clock_if_leading(&self, entry: EntryId) {
-        if entry.leader.node != self.node_id {
+        if entry.leader.node != self.node_id.0 {
             return;
         }
         let mut clock = self.published.log_clock.leader.lock();
@@ -104,7 +104,7 @@ impl Applier {
         self.published.level_guard.check_batch(entry.index, &batch, &state).map_err(unsupported_level_error)?;
         // Count each entry once per cluster, and not again when a node replays its log.
         state.set_stats_enabled(
-            entry.leader.node == self.node_id && self.published.log_clock.is_leader_in(entry.leader.term),
+            entry.leader.node == self.node_id.0 && self.published.log_clock.is_leader_in(entry.leader.term),
         );
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
@@ -135,7 +135,7 @@ impl Applier {
             .map_err(io::Error::other)
     }
 
-    fn apply_entry(&self, id: LogId, payload: &EntryPayload<BatchBytes, u64, Member>) -> io::Result<Outcomes> {
+    fn apply_entry(&self, id: LogId, payload: &EntryPayload<BatchBytes, RaftId, Member>) -> io::Result<Outcomes> {
         let entry = entry_id(id);
         let outcomes = match payload {
             EntryPayload::Blank => {

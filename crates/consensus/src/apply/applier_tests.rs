@@ -11,7 +11,7 @@ use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
 use crate::testing::NoopObserver;
 use crate::types::clock::{Clock, TimeSource};
-use crate::types::leader_id;
+use crate::types::{RaftId, leader_id};
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const START_MS: u64 = 100_000;
@@ -47,7 +47,7 @@ impl LeaderFixture {
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshots(), recovered.snapshot, &published);
         let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
-        let applier = Applier::new(LEADER.node, published, checkpointer, snapshots);
+        let applier = Applier::new(RaftId(LEADER.node), published, checkpointer, snapshots);
         let mut fixture = Self { applier, time, next_index: 1, _temp_dir: temp_dir };
         fixture.apply(&EntryPayload::Blank);
         fixture
@@ -63,11 +63,11 @@ impl LeaderFixture {
         published.log_clock.leader.lock().stamp(published.now(), published.clock.monotonic(), true).unwrap().0
     }
 
-    fn apply(&mut self, payload: &EntryPayload<BatchBytes, u64, Member>) {
+    fn apply(&mut self, payload: &EntryPayload<BatchBytes, RaftId, Member>) {
         self.apply_from(LEADER, payload);
     }
 
-    fn apply_from(&mut self, leader: LeaderStamp, payload: &EntryPayload<BatchBytes, u64, Member>) {
+    fn apply_from(&mut self, leader: LeaderStamp, payload: &EntryPayload<BatchBytes, RaftId, Member>) {
         let leader_id = leader_id(leader);
         self.applier.apply_entry(LogId { leader_id, index: self.next_index }, payload).unwrap();
         self.next_index += 1;

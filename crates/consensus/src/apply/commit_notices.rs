@@ -97,15 +97,15 @@ mod tests {
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
     use super::*;
-    use crate::types::{Entry, LeaderId, LogId, Term, Vote};
+    use crate::types::{Entry, LeaderId, LogId, RaftId, Term, Vote};
 
     fn id(index: u64) -> LogId {
-        LogId { leader_id: LeaderId { term: Term(1), node_id: 1 }, index }
+        LogId { leader_id: LeaderId { term: Term(1), node_id: RaftId(1) }, index }
     }
 
     /// Builds a request with the commit index `committed` that optionally carries the next entry.
     fn request(committed: u64, with_entry: bool) -> AppendEntriesRequest<TypeConfig> {
-        let vote = Vote { leader_id: LeaderId { term: Term(1), node_id: 1 }, committed: true };
+        let vote = Vote { leader_id: LeaderId { term: Term(1), node_id: RaftId(1) }, committed: true };
         let entries = with_entry.then(|| Entry::new(id(committed + 1), EntryPayload::Blank));
         let (prev_log_id, leader_commit) = (Some(id(committed)), Some(id(committed)));
         AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: entries.into_iter().collect() }

@@ -22,6 +22,7 @@ use crate::apply::throttle::UNTHROTTLED_ROWS_MAX;
 use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
 use crate::testing::{NoopObserver, TEST_TIMEOUT};
+use crate::types::RaftId;
 use crate::types::clock::{Clock, TimeSource};
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
@@ -56,7 +57,7 @@ impl DeferralFixture {
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshots(), recovered.snapshot, &published);
         let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
-        let applier = Applier::new(LEADER.node, Arc::clone(&published), Arc::clone(&checkpointer), snapshots);
+        let applier = Applier::new(RaftId(LEADER.node), Arc::clone(&published), Arc::clone(&checkpointer), snapshots);
         Self { published, checkpointer, applier, time }
     }
 

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::types::RaftId;
+
 /// Maximum number of entries retained for a peer, unless it has needed a second snapshot.
 const RETAINED_ENTRIES_MAX: u64 = 400_000;
 /// A snapshot recipient that makes no progress for this long is considered down, and no entries are retained for it.
@@ -40,9 +42,9 @@ struct SnapshotRecipients {
     /// Number of snapshots being sent.
     in_flight: usize,
     /// The matching log index of each peer that is catching up from a snapshot.
-    catching_up: BTreeMap<u64, u64>,
+    catching_up: BTreeMap<RaftId, u64>,
     /// Number of snapshots that each peer has received since it was last caught up.
-    snapshot_counts: BTreeMap<u64, u32>,
+    snapshot_counts: BTreeMap<RaftId, u32>,
 }
 
 impl SnapshotRecipients {
@@ -50,7 +52,7 @@ impl SnapshotRecipients {
         self.in_flight == 0 && self.catching_up.values().all(|matching| *matching >= snapshot)
     }
 
-    fn needed_multiple_snapshots(&self, peer: u64) -> bool {
+    fn needed_multiple_snapshots(&self, peer: RaftId) -> bool {
         self.snapshot_counts.get(&peer).is_some_and(|count| *count > 1)
     }
 
@@ -73,7 +75,7 @@ impl SnapshotTransfers {
     }
 
     /// Records that the peer's log matches this node's log up to `matching`.
-    pub(crate) fn record_matching(&self, peer: u64, matching: u64) {
+    pub(crate) fn record_matching(&self, peer: RaftId, matching: u64) {
         if self.recipients.borrow().snapshot_counts.is_empty() {
             return;
         }
@@ -108,7 +110,7 @@ impl SnapshotTransfers {
     }
 
     /// Returns whether a peer whose log ends at `matching` should get a snapshot instead of entries.
-    pub(crate) fn needs_snapshot(&self, peer: u64, matching: u64) -> bool {
+    pub(crate) fn needs_snapshot(&self, peer: RaftId, matching: u64) -> bool {
         let is_far_behind = matching.saturating_add(RETAINED_ENTRIES_MAX) < *self.applied.borrow();
         is_far_behind && !self.recipients.borrow().needed_multiple_snapshots(peer)
             || matching < *self.retain_from.borrow()
@@ -153,7 +155,7 @@ impl SnapshotTransfers {
 
 impl SnapshotTransferGuard {
     /// Records that the peer has received the snapshot, whose last entry is `last`.
-    pub(crate) fn complete(self, peer: u64, last: u64) {
+    pub(crate) fn complete(self, peer: RaftId, last: u64) {
         self.0.recipients.send_modify(|recipients| {
             recipients.catching_up.insert(peer, last);
             *recipients.snapshot_counts.entry(peer).or_default() += 1;
@@ -198,13 +200,13 @@ mod tests {
     async fn purge_waits_until_recipient_reaches_new_snapshot() {
         let applied = watch::Sender::new(9_000);
         let transfers = SnapshotTransfers::new(applied.subscribe());
-        transfers.begin().complete(2, 40);
+        transfers.begin().complete(RaftId(2), 40);
         let mut purgeable = pin!(transfers.wait_until_purgeable(70));
         assert!(!is_ready(purgeable.as_mut()));
-        transfers.record_matching(3, 70);
-        transfers.record_matching(2, 69);
+        transfers.record_matching(RaftId(3), 70);
+        transfers.record_matching(RaftId(2), 69);
         assert!(!is_ready(purgeable.as_mut()));
-        transfers.record_matching(2, 70);
+        transfers.record_matching(RaftId(2), 70);
         assert!(is_ready(purgeable));
         assert!(is_ready(pin!(transfers.wait_until_purgeable(90))), "it is a peer like the others from now on");
     }
@@ -213,11 +215,11 @@ mod tests {
     async fn caught_up_or_cleared_peer_does_not_delay_purge() {
         let applied = watch::Sender::new(9_000);
         let transfers = SnapshotTransfers::new(applied.subscribe());
-        transfers.begin().complete(2, 40);
-        transfers.record_matching(2, 9_000 - CAUGHT_UP_LAG_MAX);
+        transfers.begin().complete(RaftId(2), 40);
+        transfers.record_matching(RaftId(2), 9_000 - CAUGHT_UP_LAG_MAX);
         applied.send_replace(20_000);
         assert!(is_ready(pin!(transfers.wait_until_purgeable(19_000))));
-        transfers.begin().complete(2, 19_000);
+        transfers.begin().complete(RaftId(2), 19_000);
         transfers.clear();
         assert!(is_ready(pin!(transfers.wait_until_purgeable(20_000))), "others lead");
     }
@@ -226,12 +228,12 @@ mod tests {
     async fn stalled_recipient_delays_purge_only_until_timeout() {
         let applied = watch::Sender::new(9_000);
         let transfers = SnapshotTransfers::new(applied.subscribe());
-        transfers.begin().complete(2, 40);
+        transfers.begin().complete(RaftId(2), 40);
         let started_at = deadline_after(Duration::ZERO);
         let progress = async {
             for matching in 41..44 {
                 tokio::time::sleep(STALL_TIMEOUT / 2).await;
-                transfers.record_matching(2, matching);
+                transfers.record_matching(RaftId(2), matching);
             }
         };
         tokio::join!(transfers.wait_until_purgeable(9_000), progress);
@@ -244,9 +246,11 @@ mod tests {
         let transfers = SnapshotTransfers::new(applied.subscribe());
         let _in_flight = transfers.begin();
         let mut purgeable = pin!(transfers.wait_until_purgeable(70));
-        assert!(!is_ready(purgeable.as_mut()) && !transfers.needs_snapshot(2, 39));
+        assert!(!is_ready(purgeable.as_mut()) && !transfers.needs_snapshot(RaftId(2), 39));
         transfers.set_retain_from(40);
-        assert!(is_ready(purgeable) && transfers.needs_snapshot(2, 39) && !transfers.needs_snapshot(2, 40));
+        assert!(
+            is_ready(purgeable) && transfers.needs_snapshot(RaftId(2), 39) && !transfers.needs_snapshot(RaftId(2), 40)
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -256,26 +260,30 @@ mod tests {
         let _stuck = transfers.begin();
         let mut purgeable = pin!(transfers.wait_until_purgeable(70));
         applied.send_replace(69 + RETAINED_ENTRIES_MAX);
-        assert!(!is_ready(purgeable.as_mut()) && !transfers.needs_snapshot(2, 69));
+        assert!(!is_ready(purgeable.as_mut()) && !transfers.needs_snapshot(RaftId(2), 69));
         applied.send_replace(70 + RETAINED_ENTRIES_MAX);
-        assert!(is_ready(purgeable) && transfers.needs_snapshot(2, 69));
+        assert!(is_ready(purgeable) && transfers.needs_snapshot(RaftId(2), 69));
     }
 
     #[tokio::test(start_paused = true)]
     async fn second_snapshot_extends_retention_to_disk_limit() {
         let applied = watch::Sender::new(70);
         let transfers = SnapshotTransfers::new(applied.subscribe());
-        transfers.begin().complete(2, 40);
+        transfers.begin().complete(RaftId(2), 40);
         assert!(!transfers.has_repeated_transfer());
-        transfers.begin().complete(2, 60);
+        transfers.begin().complete(RaftId(2), 60);
         let mut purgeable = pin!(transfers.wait_until_purgeable(70));
         applied.send_replace(2 * RETAINED_ENTRIES_MAX);
-        assert!(!is_ready(purgeable.as_mut()) && transfers.has_repeated_transfer() && !transfers.needs_snapshot(2, 60));
-        assert!(transfers.needs_snapshot(3, 60), "only for that one");
+        assert!(
+            !is_ready(purgeable.as_mut())
+                && transfers.has_repeated_transfer()
+                && !transfers.needs_snapshot(RaftId(2), 60)
+        );
+        assert!(transfers.needs_snapshot(RaftId(3), 60), "only for that one");
         transfers.set_retain_from(61);
-        assert!(is_ready(purgeable) && transfers.needs_snapshot(2, 60));
-        transfers.begin().complete(2, 80);
-        transfers.record_matching(2, 2 * RETAINED_ENTRIES_MAX);
+        assert!(is_ready(purgeable) && transfers.needs_snapshot(RaftId(2), 60));
+        transfers.begin().complete(RaftId(2), 80);
+        transfers.record_matching(RaftId(2), 2 * RETAINED_ENTRIES_MAX);
         assert!(!transfers.has_repeated_transfer(), "it has caught up");
     }
 }

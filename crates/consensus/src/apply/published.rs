@@ -79,6 +79,11 @@ impl PublishedState {
         }
     }
 
+    /// Returns the ids of the clusters that this one has replaced.
+    pub(crate) fn replaced_cluster_ids(&self) -> Vec<String> {
+        self.state.read().replaced_clusters().iter().map(|lost| lost.cluster.to_string()).collect()
+    }
+
     /// Returns the index of the last applied entry and the state hash, or `None` if no entry has been applied.
     pub(crate) fn current_hash(&self) -> Option<(u64, StateHash)> {
         let mut state = self.state.write();

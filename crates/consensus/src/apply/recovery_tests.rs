@@ -9,7 +9,7 @@ use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 
 use super::*;
-use crate::types::{Entry, Member, Membership, TypeConfig, leader_id};
+use crate::types::{Entry, Member, Membership, RaftId, TypeConfig, leader_id};
 
 const LEADER: LeaderStamp = LeaderStamp { term: 2, node: 1 };
 
@@ -117,7 +117,7 @@ async fn snapshot_before_purge_point_is_rebuilt() {
 
 /// Writes a snapshot at the index `snapshot` and a checkpoint at index 20, for a cluster with three voters.
 fn write_state_ahead_of_log(dir: &DataDir, snapshot: u64) {
-    let nodes: BTreeMap<u64, Member> = (1..=3).map(|node| (node, Member::default())).collect();
+    let nodes: BTreeMap<RaftId, Member> = (1..=3).map(|node| (RaftId(node), Member::default())).collect();
     let voters = Membership::new(vec![nodes.keys().copied().collect()], nodes).unwrap();
     let mut state = StateMachine::new();
     state.apply_membership(EntryId { leader: LEADER, index: 1 }, codec::encode(&voters));

@@ -16,8 +16,8 @@ use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
 use crate::storage::log::LogStore;
 use crate::testing::NoopObserver;
-use crate::types::TypeConfig;
 use crate::types::clock::Clock;
+use crate::types::{RaftId, TypeConfig};
 
 struct SuiteStoreBuilder;
 
@@ -29,7 +29,7 @@ impl StoreBuilder<TypeConfig, LogStore, Applier, (TempDir, DataDir)> for SuiteSt
         let published = PublishedState::new(Clock::system(), recovered.state, 1_000, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshots(), recovered.snapshot, &published);
         let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
-        Ok(((temp_dir, dir), recovered.log, Applier::new(1, published, checkpointer, snapshots)))
+        Ok(((temp_dir, dir), recovered.log, Applier::new(RaftId(1), published, checkpointer, snapshots)))
     }
 }
 

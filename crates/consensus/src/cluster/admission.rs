@@ -20,7 +20,7 @@ use crate::apply::published::PublishedState;
 use crate::cluster::changes::{DEAD_MEMBER_TIMEOUT, MembershipChanger, is_joint, promotion_change};
 use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
-use crate::types::{Member, Membership, RaftId, matches_incarnation, node_number};
+use crate::types::{Member, Membership, NodeNumber, RaftId};
 
 /// A learner is promoted to voter once it lags by at most this many entries.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 100;
@@ -48,7 +48,7 @@ impl From<pb::JoinRequest> for JoinCandidate {
             incarnation: request.incarnation,
             level_max: request.level_max,
         };
-        Self { id: request.member_id, member, cluster: request.cluster_id, is_new_node: request.new_node }
+        Self { id: RaftId(request.member_id), member, cluster: request.cluster_id, is_new_node: request.new_node }
     }
 }
 
@@ -74,7 +74,7 @@ enum OldMemberState {
 
 impl OldMemberState {
     /// Returns an error with advice for the operator if the old member may still come back.
-    fn check_replaceable(self, node_number: u64, address: &str) -> Result<(), String> {
+    fn check_replaceable(self, node_number: NodeNumber, address: &str) -> Result<(), String> {
         match self {
             Self::AddressReused(unreachable_for) if unreachable_for >= ADDRESS_CHANGE_TIMEOUT => Ok(()),
             Self::Unreachable(unreachable_for) if unreachable_for >= DEAD_MEMBER_TIMEOUT => Ok(()),
@@ -124,7 +124,7 @@ impl Admission {
             let reason = format!("the leader belongs to cluster {own_cluster}, not {}", candidate.cluster);
             return progress(State::Refused, reason);
         }
-        if !matches_incarnation(candidate.id, candidate.member.incarnation) {
+        if !candidate.id.matches_incarnation(candidate.member.incarnation) {
             return progress(State::Refused, format!("invalid member ID {} for a joining node", candidate.id));
         }
         let Some(committed) = self.changes.committed_membership() else {
@@ -170,8 +170,8 @@ impl Admission {
                     return progress(State::Refused, reason);
                 }
                 tracing::info!(
-                    node = node_number(id),
-                    member = id,
+                    node = id.number(),
+                    member = id.0,
                     "a joining node has caught up: promoting it to voter"
                 );
                 self.changes.change_membership(&committed, promotion_change(membership, id)).await;
@@ -180,7 +180,7 @@ impl Admission {
                 if let Err(reason) = self.check_candidate(candidate, membership).await {
                     return progress(State::Refused, reason);
                 }
-                tracing::info!(node = node_number(id), member = id, "a node is joining with a new data directory");
+                tracing::info!(node = id.number(), member = id.0, "a node is joining with a new data directory");
                 let learner = BTreeMap::from([(id, candidate.member.clone())]);
                 self.changes.change_membership(&committed, ChangeMembers::AddNodes(learner)).await;
                 failpoint!("membership::learner::after", pass);
@@ -191,14 +191,14 @@ impl Admission {
 
     /// Rejects a candidate that is unreachable, or whose node may still be running on another data directory.
     async fn check_candidate(&self, candidate: &JoinCandidate, membership: &Membership) -> Result<(), String> {
-        let (number, address) = (node_number(candidate.id), &candidate.member.peer_address);
+        let (number, address) = (candidate.id.number(), &candidate.member.peer_address);
         if !self.transport.is_member_at(address, candidate.id, &candidate.member).await {
             return Err(format!(
                 "the leader cannot reach node {number} at {address}, its address in --peers: correct the address, or \
                  open the port"
             ));
         }
-        let is_old = |voter: &RaftId| node_number(*voter) == number;
+        let is_old = |voter: &RaftId| voter.number() == number;
         let old: Vec<(RaftId, &Member)> =
             membership.voter_ids().filter(is_old).filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
         if old.is_empty() {
@@ -226,10 +226,15 @@ impl Admission {
 impl Admission {
     /// Rejects a new node while any voter lists only itself in `--peers`. That voter would bootstrap a second cluster
     /// if it lost its data directory.
-    async fn check_can_add_node(&self, number: u64, address: &str, membership: &Membership) -> Result<(), String> {
-        let nodes: BTreeSet<u64> = membership.voter_ids().map(node_number).chain([number]).collect();
+    async fn check_can_add_node(
+        &self,
+        number: NodeNumber,
+        address: &str,
+        membership: &Membership,
+    ) -> Result<(), String> {
+        let nodes: BTreeSet<NodeNumber> = membership.voter_ids().map(RaftId::number).chain([number]).collect();
         for (id, member) in membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?))) {
-            let voter = node_number(id);
+            let voter = id.number();
             let listed = if id == self.changes.own_id() {
                 self.transport.address_book.configured()
             } else {
@@ -254,7 +259,12 @@ fn has_caught_up(matched: u64, last: u64) -> bool {
 }
 
 /// Returns an error if `listed` contains no cluster node other than `voter`.
-fn check_lists_other_node(voter: u64, listed: &[u64], nodes: &BTreeSet<u64>, new_peer: &str) -> Result<(), String> {
+fn check_lists_other_node(
+    voter: NodeNumber,
+    listed: &[NodeNumber],
+    nodes: &BTreeSet<NodeNumber>,
+    new_peer: &str,
+) -> Result<(), String> {
     if listed.iter().any(|node| *node != voter && nodes.contains(node)) {
         return Ok(());
     }

@@ -27,7 +27,7 @@ use crate::raft::Raft;
 use crate::storage::identity::{self, Identity, IdentityFile};
 use crate::transport::Transport;
 use crate::types::audit::AUDIT_TARGET;
-use crate::types::{Member, NODE_NUMBER_MAX, StopReason, format_numbers, is_joined_id, node_number};
+use crate::types::{Member, NODE_NUMBER_MAX, NodeNumber, RaftId, StopReason, format_numbers};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of rounds between log lines that report what this node is waiting for.
@@ -79,7 +79,7 @@ pub(super) enum BootstrapStep {
 }
 
 /// The responses of the listed peers, by node number.
-pub(super) type PeerResponses = BTreeMap<u64, pb::IdentifyResponse>;
+pub(super) type PeerResponses = BTreeMap<NodeNumber, pb::IdentifyResponse>;
 
 impl Bootstrap {
     /// Runs until this node is a member, is rejected, or gets a new Raft id.
@@ -134,7 +134,7 @@ impl Bootstrap {
     fn audit_join(&self) {
         let own = self.identity.get();
         if let Some(cluster) = own.cluster
-            && is_joined_id(own.node_id)
+            && own.node_id.is_joined()
             && matches!(*self.membership_state.lock(), MembershipState::Joining(_))
         {
             let (node, address) = (self.options.node_id, &self.options.peer_address);
@@ -164,7 +164,7 @@ impl Bootstrap {
             return BootstrapStep::Wait("this node is stopping".to_owned());
         };
         if voter_status == VoterStatus::Member {
-            if is_joined_id(own.node_id) {
+            if own.node_id.is_joined() {
                 // Record this only now: an uncommitted promotion can be discarded, and the node must then be able to
                 // join again.
                 self.identity.mark_as_voter();
@@ -177,8 +177,8 @@ impl Bootstrap {
         for (id, address) in self.options.peers.iter().filter(|(id, _)| **id != self.options.node_id) {
             failpoint!("formation::ask::before", pass);
             match self.transport.identify(address).await {
-                Ok(response) if node_number(response.node_id) != *id => {
-                    let other = node_number(response.node_id);
+                Ok(response) if RaftId(response.node_id).number() != *id => {
+                    let other = RaftId(response.node_id).number();
                     if !is_hostname(address) {
                         return BootstrapStep::Rejected(StopReason::Identity(format!(
                             "peers: {address} is listed as node {id}, but node {other} is running there"
@@ -193,7 +193,7 @@ impl Bootstrap {
             }
         }
         let restoring_nodes = take_restoring_nodes(&mut responses);
-        if let Some(restore) = self.options.restore.as_ref().filter(|_| !is_joined_id(own.node_id))
+        if let Some(restore) = self.options.restore.as_ref().filter(|_| !own.node_id.is_joined())
             && let Some(step) = self.try_restore(restore, &responses, &restoring_nodes).await
         {
             return step;
@@ -207,7 +207,7 @@ impl Bootstrap {
                 "node {} is restoring the cluster; this node will join it",
                 format_numbers(&restoring_nodes)
             )),
-            0 if is_joined_id(own.node_id) => {
+            0 if own.node_id.is_joined() => {
                 let reason = "no reachable node in --peers belongs to a cluster";
                 BootstrapStep::Joining(if unreachable.is_empty() {
                     reason.to_owned()
@@ -289,8 +289,8 @@ impl Bootstrap {
         if members.is_empty() {
             return BootstrapStep::Wait("the cluster is formed; waiting for its leader to contact this node".into());
         }
-        let is_own = |member: &&pb::Member| member.node_id == own.node_id && member.incarnation == own.incarnation;
-        if !is_joined_id(own.node_id) && members.iter().any(is_own) {
+        let is_own = |member: &&pb::Member| member.node_id == own.node_id.0 && member.incarnation == own.incarnation;
+        if !own.node_id.is_joined() && members.iter().any(is_own) {
             return BootstrapStep::Wait("the cluster is formed; waiting for its leader to contact this node".into());
         }
         // A restored cluster starts with a single member, which reports the nodes that it expects to join.
@@ -300,7 +300,7 @@ impl Bootstrap {
         {
             return BootstrapStep::Joining(reason);
         }
-        if is_joined_id(own.node_id) {
+        if own.node_id.is_joined() {
             return self.join(own, peer_cluster, responses).await;
         }
         if own.cluster.is_some() {
@@ -311,7 +311,7 @@ impl Bootstrap {
                 own.node_id
             )));
         }
-        if own.node_id > NODE_NUMBER_MAX {
+        if own.node_id.0 > NODE_NUMBER_MAX {
             return BootstrapStep::Joining(format!(
                 "this node's ID is too high to join a cluster: set --node-id to {NODE_NUMBER_MAX} or lower"
             ));
@@ -319,7 +319,7 @@ impl Bootstrap {
         match self.identity.assign_joined_id(self.options.clock.unix()) {
             Ok(()) => {
                 tracing::info!(
-                    node_id = own.node_id,
+                    node_id = own.node_id.0,
                     "the cluster already exists and this data directory is new: joining it"
                 );
                 BootstrapStep::RaftIdChanged
@@ -338,16 +338,15 @@ impl Bootstrap {
             Err(error) => return BootstrapStep::Wait(format!("cannot write the identity file: {error}")),
         };
         let mut members = BTreeMap::new();
-        let is_initial_member = |node_number: &u64| !is_restore || *node_number == self.options.node_id;
-        for (node_number, address) in
-            self.options.peers.iter().filter(|(node_number, _)| is_initial_member(node_number))
-        {
-            let (id, incarnation, client_address, level_max) = match responses.get(node_number) {
+        let is_initial_member = |node_number: &NodeNumber| !is_restore || *node_number == self.options.node_id;
+        for (number, address) in self.options.peers.iter().filter(|(number, _)| is_initial_member(number)) {
+            let (id, incarnation, client_address, level_max) = match responses.get(number) {
                 // A build that does not report its format level supports only the first level.
                 Some(peer) => (peer.node_id, peer.incarnation, peer.address.clone(), peer.level_max.max(LEVEL_MIN)),
-                None => (own.node_id, own.incarnation, self.options.client_address.clone(), self.options.level_max),
+                None => (own.node_id.0, own.incarnation, self.options.client_address.clone(), self.options.level_max),
             };
-            members.insert(id, Member { peer_address: address.clone(), client_address, incarnation, level_max });
+            let member = Member { peer_address: address.clone(), client_address, incarnation, level_max };
+            members.insert(RaftId(id), member);
         }
         tracing::info!(%cluster, members = members.len(), "forming the cluster");
         if !is_restore {
@@ -363,7 +362,7 @@ impl Bootstrap {
         failpoint!("formation::initialize::after", pass);
         match initialized {
             Ok(()) => {
-                let node = own.node_id;
+                let node = own.node_id.0;
                 tracing::info!(target: AUDIT_TARGET, act = "form_cluster", node, %cluster, members = listed, result = "done");
                 BootstrapStep::Formed
             }
@@ -379,7 +378,7 @@ fn is_hostname(address: &str) -> bool {
 }
 
 fn describe_cluster_mismatch(responses: &PeerResponses) -> String {
-    let describe = |(id, response): (&u64, &pb::IdentifyResponse)| {
+    let describe = |(id, response): (&NodeNumber, &pb::IdentifyResponse)| {
         response.cluster_id.as_ref().map(|cluster| format!("node {id} is in cluster {cluster}"))
     };
     let all: Vec<String> = responses.iter().filter_map(describe).collect();

@@ -18,7 +18,7 @@ use crate::leader::leadership::Leadership;
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
 use crate::raft::Raft;
 use crate::types::clock::Clock;
-use crate::types::{Member, Membership, RaftId, StoredMembership, Vote, node_number};
+use crate::types::{Member, Membership, NodeNumber, RaftId, StoredMembership, Vote};
 
 /// A member that has been unreachable for this long is considered dead.
 pub(crate) const DEAD_MEMBER_TIMEOUT: Duration = Duration::from_secs(600);
@@ -159,7 +159,7 @@ impl MembershipChanger {
             .filter(|learner| self.time_since_contact(*learner) >= DEAD_MEMBER_TIMEOUT)
             .collect();
         if !dead.is_empty() {
-            let nodes: Vec<u64> = dead.iter().map(|id| node_number(*id)).collect();
+            let nodes: Vec<NodeNumber> = dead.iter().map(|id| id.number()).collect();
             tracing::info!(?nodes, "removing nodes that became unreachable while joining");
             self.change_membership(committed, ChangeMembers::RemoveNodes(dead)).await;
         }
@@ -177,7 +177,7 @@ fn learners(membership: &Membership) -> impl Iterator<Item = RaftId> + '_ {
 
 /// Builds the change that promotes a learner and removes all other members with the same node number.
 pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> MembershipChange {
-    let is_other = |id: &RaftId| *id != learner && node_number(*id) == node_number(learner);
+    let is_other = |id: &RaftId| *id != learner && id.number() == learner.number();
     ChangeMembers::Batch(vec![
         ChangeMembers::AddVoterIds(BTreeSet::from([learner])),
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(is_other).collect()),
@@ -186,8 +186,8 @@ pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> Memb
 }
 
 /// Builds the change that removes all members with this node number.
-pub(crate) fn removal_change(membership: &Membership, number: u64) -> MembershipChange {
-    let belongs_to_node = |id: &RaftId| node_number(*id) == number;
+pub(crate) fn removal_change(membership: &Membership, number: NodeNumber) -> MembershipChange {
+    let belongs_to_node = |id: &RaftId| id.number() == number;
     ChangeMembers::Batch(vec![
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(belongs_to_node).collect()),
         ChangeMembers::RemoveNodes(learners(membership).filter(belongs_to_node).collect()),
@@ -203,7 +203,6 @@ mod tests {
 
     use super::*;
     use crate::testing::{self, TEST_TIMEOUT};
-    use crate::types::joined_id;
 
     /// Simulates a change whose initiator crashed after the first step.
     #[tokio::test]
@@ -215,7 +214,7 @@ mod tests {
         let nodes: BTreeMap<RaftId, Member> =
             before.membership().nodes().map(|(id, node)| (*id, node.clone())).collect();
         // Both voter sets are identical, so that a single node can commit the change.
-        let configs = vec![BTreeSet::from([1]), BTreeSet::from([1])];
+        let configs = vec![BTreeSet::from([RaftId(1)]), BTreeSet::from([RaftId(1)])];
         let joint = Membership::new(configs, nodes).unwrap();
         let joint_log_id = raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap().log_id;
         let mut changes = raft.server_metrics();
@@ -234,12 +233,13 @@ mod tests {
 
     #[test]
     fn promotion_removes_other_members_with_same_node_number() {
-        let (earlier, new) = (joined_id(3, 1 << 30), joined_id(3, 2 << 30));
-        let nodes: BTreeMap<RaftId, Member> = [1, 2, 3, earlier, new].map(|id| (id, Member::default())).into();
-        let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap();
+        let (earlier, new) = (RaftId::joined(3, 1 << 30), RaftId::joined(3, 2 << 30));
+        let nodes: BTreeMap<RaftId, Member> =
+            [RaftId(1), RaftId(2), RaftId(3), earlier, new].map(|id| (id, Member::default())).into();
+        let membership = Membership::new(vec![BTreeSet::from([RaftId(1), RaftId(2), RaftId(3)])], nodes).unwrap();
         let expected = ChangeMembers::Batch(vec![
             ChangeMembers::AddVoterIds(BTreeSet::from([new])),
-            ChangeMembers::RemoveVoters(BTreeSet::from([3])),
+            ChangeMembers::RemoveVoters(BTreeSet::from([RaftId(3)])),
             ChangeMembers::RemoveNodes(BTreeSet::from([earlier])),
         ]);
         assert_eq!(promotion_change(&membership, new), expected);

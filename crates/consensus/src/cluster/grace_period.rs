@@ -18,7 +18,7 @@ use crate::leader::queue::{Proposal, ProposerHandle, Reply};
 use crate::raft::{Raft, membership};
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
-use crate::types::format_numbers;
+use crate::types::{NodeNumber, format_numbers};
 
 /// How often to check whether the grace period can end, if no entry is applied in the meantime.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -87,7 +87,7 @@ impl GracePeriodMonitor {
 }
 
 /// Returns the nodes in this node's `--peers` that are not voters yet.
-pub(crate) fn missing_voters(raft: &Raft, book: &AddressBook) -> Vec<u64> {
+pub(crate) fn missing_voters(raft: &Raft, book: &AddressBook) -> Vec<NodeNumber> {
     let voters = membership::voter_node_numbers(raft);
     book.configured().into_iter().filter(|node| !voters.contains(node)).collect()
 }

@@ -12,7 +12,7 @@ use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, MembershipState};
 use crate::storage::identity::Identity;
 use crate::storage::remedy::CHECK_OTHER_NODES;
 use crate::transport::ConnectionPurpose;
-use crate::types::{Member, StopReason};
+use crate::types::{Member, NodeNumber, RaftId, StopReason};
 
 /// How long to wait for each progress update from the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,13 +25,13 @@ impl Bootstrap {
         &self,
         own: Identity,
         cluster_id: String,
-        responses: &BTreeMap<u64, pb::IdentifyResponse>,
+        responses: &BTreeMap<NodeNumber, pb::IdentifyResponse>,
     ) -> BootstrapStep {
         let Some((leader, member)) = find_leader(responses) else {
             return BootstrapStep::Joining("waiting for the cluster to elect a leader".to_owned());
         };
         let request = pb::JoinRequest {
-            member_id: own.node_id,
+            member_id: own.node_id.0,
             incarnation: own.incarnation,
             level_max: self.options.level_max,
             peer_address: self.options.peer_address.clone(),
@@ -88,7 +88,7 @@ impl Bootstrap {
 pub(super) fn reason_to_delay_join(
     cluster: &str,
     peers: usize,
-    responses: &BTreeMap<u64, pb::IdentifyResponse>,
+    responses: &BTreeMap<NodeNumber, pb::IdentifyResponse>,
     unreachable: &[String],
 ) -> Option<String> {
     let agreeing = responses.values().filter(|response| response.cluster_id.is_some()).count();
@@ -112,13 +112,13 @@ pub(crate) fn percent(applied: u64, last: u64) -> u32 {
 }
 
 /// Returns the leader according to the peers' responses.
-fn find_leader(responses: &BTreeMap<u64, pb::IdentifyResponse>) -> Option<(u64, Member)> {
+fn find_leader(responses: &BTreeMap<NodeNumber, pb::IdentifyResponse>) -> Option<(RaftId, Member)> {
     responses.values().find_map(|response| {
         // An older build reports only whether it is the leader itself.
         let id = response.leader.or((response.role() == pb::Role::Leader).then_some(response.node_id))?;
         let entry = response.members.iter().find(|member| member.node_id == id)?;
         let member =
             Member { peer_address: entry.peer_address.clone(), incarnation: entry.incarnation, ..Member::default() };
-        Some((id, member))
+        Some((RaftId(id), member))
     })
 }

@@ -14,4 +14,5 @@ pub(crate) mod removal_watch;
 pub(crate) mod remove;
 pub(crate) mod restore;
 pub(crate) mod restore_check;
+pub(crate) mod retirement;
 mod voter_status;

@@ -11,17 +11,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
 use openraft::async_runtime::WatchReceiver as _;
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::voter_status::VoterStatus;
-use crate::integrity::retirement::find_replaced_reason;
+use crate::integrity::foreign_cluster::find_replaced_reason;
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::storage::identity::IdentityFile;
 use crate::storage::join_date::date_of;
 use crate::transport::Transport;
 use crate::types::clock::Clock;
-use crate::types::{RaftId, node_number};
+use crate::types::{NodeNumber, RaftId};
 
 /// The polling interval while there is no leader. It is longer than an election takes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,14 +56,14 @@ fn replacement_voters(own: RaftId, known_index: u64, reports: &[MembershipReport
 }
 
 impl RemovalWatcher {
-    /// Returns the reason once this node has been removed or replaced, or `None` on shutdown.
-    pub(crate) async fn run(self, stop: CancellationToken) -> Option<String> {
+    /// Returns the reason once this node has been removed or replaced.
+    pub(crate) async fn run(self) -> String {
         loop {
-            stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if self.leadership.known_leader().borrow().is_none()
-                && let Some(reason) = stop.run_until_cancelled(Box::pin(self.check_removed())).await?
+                && let Some(reason) = Box::pin(self.check_removed()).await
             {
-                return Some(reason);
+                return reason;
             }
         }
     }
@@ -103,8 +102,9 @@ impl RemovalWatcher {
             if let Some(reason) = cluster.as_ref().and_then(|cluster| find_replaced_reason(cluster, &received)) {
                 return Some(reason);
             }
-            responses
-                .extend(received.into_iter().filter(|one| one.cluster_id == cluster).map(|one| (one.node_id, one)));
+            responses.extend(
+                received.into_iter().filter(|one| one.cluster_id == cluster).map(|one| (RaftId(one.node_id), one)),
+            );
             queried.append(&mut addresses);
             let member_addresses =
                 responses.values().flat_map(|response| &response.members).map(|member| &member.peer_address);
@@ -113,22 +113,23 @@ impl RemovalWatcher {
         let report = |response: &pb::IdentifyResponse| {
             // The node's promotion may have been discarded. If it is still a learner, it joins again instead of
             // stopping.
-            let own = response.members.iter().map(|member| member.node_id).filter(|member| *member == own.node_id);
-            let voters = response.voters.iter().copied().chain(own).collect();
-            Some(MembershipReport { reporter: response.node_id, log_index: response.membership_at?, voters })
+            let own = response.members.iter().map(|member| RaftId(member.node_id)).filter(|id| *id == own.node_id);
+            let voters = response.voters.iter().copied().map(RaftId).chain(own).collect();
+            Some(MembershipReport { reporter: RaftId(response.node_id), log_index: response.membership_at?, voters })
         };
         let reports: Vec<MembershipReport> = responses.values().filter_map(report).collect();
         let voters = replacement_voters(own.node_id, known_index, &reports)?;
-        let successor = voters.iter().find(|voter| node_number(**voter) == node_number(own.node_id));
+        let successor = voters.iter().find(|voter| voter.number() == own.node_id.number());
         let mut members = responses.values().flat_map(|response| &response.members);
-        let incarnation = members.find(|member| Some(&member.node_id) == successor).map(|member| member.incarnation);
+        let incarnation =
+            members.find(|member| Some(&RaftId(member.node_id)) == successor).map(|member| member.incarnation);
         let date = incarnation.and_then(|incarnation| date_of(incarnation, self.clock.unix()));
-        Some(removal_message(node_number(own.node_id), successor.is_some(), date))
+        Some(removal_message(own.node_id.number(), successor.is_some(), date))
     }
 }
 
 /// Builds the message for a node that stops permanently. `date` is the day on which its replacement joined.
-fn removal_message(node_number: u64, has_successor: bool, date: Option<String>) -> String {
+fn removal_message(node_number: NodeNumber, has_successor: bool, date: Option<String>) -> String {
     if has_successor {
         let date_suffix = date.map(|date| format!(" on {date}")).unwrap_or_default();
         format!(
@@ -144,14 +145,14 @@ fn removal_message(node_number: u64, has_successor: bool, date: Option<String>) 
 mod tests {
     use super::*;
 
-    fn report(reporter: RaftId, log_index: u64, voters: &[RaftId]) -> MembershipReport {
-        MembershipReport { reporter, log_index, voters: voters.iter().copied().collect() }
+    fn report(reporter: u64, log_index: u64, voters: &[u64]) -> MembershipReport {
+        MembershipReport { reporter: RaftId(reporter), log_index, voters: voters.iter().copied().map(RaftId).collect() }
     }
 
     #[test]
     fn removal_requires_majority_of_current_voters() {
         let new = [1, 2, 30];
-        let is_removed = |reports: &[MembershipReport]| replacement_voters(3, 10, reports).is_some();
+        let is_removed = |reports: &[MembershipReport]| replacement_voters(RaftId(3), 10, reports).is_some();
         assert!(is_removed(&[report(1, 20, &new), report(2, 20, &new)]));
         assert!(is_removed(&[report(1, 20, &new), report(30, 25, &new)]));
         assert!(!is_removed(&[report(1, 20, &new)]), "one node may be wrong");
@@ -162,22 +163,9 @@ mod tests {
     #[test]
     fn outdated_memberships_are_ignored() {
         let before = [1, 2];
-        assert_eq!(replacement_voters(3, 10, &[report(1, 10, &before), report(2, 9, &before)]), None);
+        assert_eq!(replacement_voters(RaftId(3), 10, &[report(1, 10, &before), report(2, 9, &before)]), None);
         let readded = [report(1, 20, &before), report(2, 20, &before), report(4, 30, &[1, 2, 3, 4])];
-        assert_eq!(replacement_voters(3, 10, &readded), None, "the newest one names it");
-    }
-
-    #[test]
-    fn replaced_cluster_is_detected_from_peer_responses() {
-        let response = |cluster: &str, replaced: &[&str]| pb::IdentifyResponse {
-            cluster_id: Some(cluster.to_owned()),
-            replaced: replaced.iter().map(|lost| (*lost).to_owned()).collect(),
-            ..Default::default()
-        };
-        let reason =
-            find_replaced_reason("lost", &[response("other", &[]), response("new", &["older", "lost"])]).unwrap();
-        assert!(reason.contains("cluster lost") && reason.contains("replaced by cluster new"), "{reason}");
-        assert_eq!(find_replaced_reason("lost", &[response("lost", &["older"])]), None);
+        assert_eq!(replacement_voters(RaftId(3), 10, &readded), None, "the newest one names it");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
 use crate::transport::Transport;
-use crate::types::{RaftId, format_numbers, node_number};
+use crate::types::{NodeNumber, RaftId, format_numbers};
 
 /// Removes nodes while this node is the leader.
 #[derive(Clone)]
@@ -28,15 +28,15 @@ pub(crate) enum RemoveOutcome {
 
 impl NodeRemover {
     /// Removes a node, including any members left over from its earlier data directories.
-    pub(crate) async fn remove(&self, number: u64) -> RemoveOutcome {
+    pub(crate) async fn remove(&self, number: NodeNumber) -> RemoveOutcome {
         let Some(committed) = self.changes.committed_membership().filter(|committed| !is_joint(committed.membership()))
         else {
             return RemoveOutcome::NotLeader;
         };
         let membership = committed.membership();
-        let belongs_to_node = |id: &RaftId| node_number(*id) == number;
+        let belongs_to_node = |id: &RaftId| id.number() == number;
         if !membership.nodes().any(|(id, _)| belongs_to_node(id)) {
-            let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| node_number(*id)).collect();
+            let nodes: BTreeSet<NodeNumber> = membership.nodes().map(|(id, _)| id.number()).collect();
             return RemoveOutcome::UnknownNode(format!(
                 "the cluster has no node {number}; its nodes are {}",
                 format_numbers(&nodes)
@@ -78,8 +78,8 @@ impl NodeRemover {
 
 /// Returns an error unless the reachable voters are a majority of the remaining voters. They must also be a majority of
 /// the current voters, which have to commit the change.
-fn check_quorum_after_removal(number: u64, voters: &[(RaftId, bool)]) -> Result<(), String> {
-    let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| node_number(*id) != number).collect();
+fn check_quorum_after_removal(number: NodeNumber, voters: &[(RaftId, bool)]) -> Result<(), String> {
+    let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| id.number() != number).collect();
     let has_majority = |voters: &[(RaftId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
     if remaining.is_empty() {
         return Err(format!("node {number} is the only node in the cluster"));
@@ -89,8 +89,8 @@ fn check_quorum_after_removal(number: u64, voters: &[(RaftId, bool)]) -> Result<
         (false, _) => "the cluster has no majority".to_owned(),
         (true, false) => format!("without node {number} the cluster would have no majority"),
     };
-    let unreachable: BTreeSet<u64> =
-        voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| node_number(*id)).collect();
+    let unreachable: BTreeSet<NodeNumber> =
+        voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| id.number()).collect();
     Err(format!("{problem}, because these nodes are unreachable: {}. Start them first", format_numbers(&unreachable)))
 }
 
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn removal_requires_quorum_of_remaining_voters() {
         let error_for = |node_number, up: &[bool]| {
-            let voters: Vec<(RaftId, bool)> = (1..).zip(up.iter().copied()).collect();
+            let voters: Vec<(RaftId, bool)> = (1..).map(RaftId).zip(up.iter().copied()).collect();
             check_quorum_after_removal(node_number, &voters).err().unwrap_or_default()
         };
         assert_eq!((error_for(3, &[true, true, false]), error_for(2, &[true, true])), (String::new(), String::new()));
@@ -112,7 +112,7 @@ mod tests {
     /// Otherwise the change would start, hang until the lost node came back, and then remove that node.
     #[test]
     fn removal_without_current_quorum_is_rejected() {
-        let error = check_quorum_after_removal(2, &[(1, true), (2, false)]).unwrap_err();
+        let error = check_quorum_after_removal(2, &[(RaftId(1), true), (RaftId(2), false)]).unwrap_err();
         assert!(error.starts_with("the cluster has no majority") && error.contains("unreachable: 2"), "{error}");
     }
 }

@@ -15,7 +15,7 @@ use crate::options::RestoreOptions;
 use crate::storage::backup::Backup;
 use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
-use crate::types::{StartError, node_number};
+use crate::types::{NodeNumber, RaftId, StartError};
 
 /// A running node that an operator must stop before the restore can proceed.
 #[derive(Debug, thiserror::Error)]
@@ -25,13 +25,13 @@ pub(super) enum RestoreBlocker {
          a quorum, there is nothing to restore. Otherwise stop that node, move its data directory aside, and restart \
          it so that it joins"
     )]
-    StillRunning { node: u64, address: String },
+    StillRunning { node: NodeNumber, address: String },
     #[error(
         "node {node} belongs to cluster {cluster}, which was not restored from this backup. Start this node without \
          --restore to join that cluster. To restore anyway and lose the locks of cluster {cluster}, first stop its \
          nodes and move their data directories aside"
     )]
-    OtherCluster { node: u64, cluster: String },
+    OtherCluster { node: NodeNumber, cluster: String },
 }
 
 /// Rejects a restore into a data directory that belongs to another cluster. A directory that was already restored from
@@ -75,10 +75,10 @@ fn remove_replaced_cluster_nodes(responses: &mut PeerResponses) {
 
 /// Removes and returns the peers that are about to restore a cluster. Afterward, `responses` contains only peers that
 /// are new or belong to a current cluster.
-pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<u64> {
+pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<NodeNumber> {
     remove_replaced_cluster_nodes(responses);
     let is_restoring = |response: &pb::IdentifyResponse| response.founds_anew && response.members.is_empty();
-    let restoring_nodes: BTreeSet<u64> =
+    let restoring_nodes: BTreeSet<NodeNumber> =
         responses.iter().filter(|(_, response)| is_restoring(response)).map(|(id, _)| *id).collect();
     responses.retain(|id, _| !restoring_nodes.contains(id));
     restoring_nodes
@@ -87,7 +87,7 @@ pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<u6
 /// Returns the id of the cluster that the peers have already restored, if any.
 pub(super) fn find_restored_cluster<'a>(
     backup: Option<&Backup>,
-    peers: &BTreeMap<u64, String>,
+    peers: &BTreeMap<NodeNumber, String>,
     responses: &'a PeerResponses,
 ) -> Result<Option<&'a str>, RestoreBlocker> {
     let lost = backup.map(|backup| backup.cluster.to_string());
@@ -105,7 +105,7 @@ pub(super) fn find_restored_cluster<'a>(
 /// Searches for a running member of the backed-up cluster at the backup's addresses that are not in `peers`.
 pub(super) async fn find_running_old_member(
     backup: &Backup,
-    peers: &BTreeMap<u64, String>,
+    peers: &BTreeMap<NodeNumber, String>,
     transport: &Transport,
 ) -> Option<RestoreBlocker> {
     let lost = backup.cluster.to_string();
@@ -113,7 +113,7 @@ pub(super) async fn find_running_old_member(
     let requests = other_addresses.map(|address| async move { (address, transport.identify(address).await) });
     join_all(requests).await.into_iter().find_map(|(address, response)| {
         let response = response.ok().filter(|response| response.cluster_id.as_ref() == Some(&lost))?;
-        Some(RestoreBlocker::StillRunning { node: node_number(response.node_id), address: address.clone() })
+        Some(RestoreBlocker::StillRunning { node: RaftId(response.node_id).number(), address: address.clone() })
     })
 }
 
@@ -124,7 +124,7 @@ impl Bootstrap {
         &self,
         restore: &RestoreOptions,
         responses: &PeerResponses,
-        restoring_nodes: &BTreeSet<u64>,
+        restoring_nodes: &BTreeSet<NodeNumber>,
     ) -> Option<BootstrapStep> {
         match find_restored_cluster(restore.backup.as_ref(), &self.options.peers, responses) {
             Ok(None) => {}

@@ -20,7 +20,7 @@ use crate::storage::stop_marker::StopMarker;
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::timing::Timing;
-use crate::types::{StartError, node_number};
+use crate::types::{RaftId, StartError};
 
 /// Returns the error with which startup would reject the backup in `options`, or otherwise warnings about why startup
 /// would wait. Queries the peers and the members in the backup. Does not create the data directory.
@@ -79,14 +79,14 @@ async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Tra
     let peers = options.peers.iter().filter(|(node, _)| **node != options.node_id);
     let requests = peers.map(|(node, address)| async move {
         let response =
-            transport.identify(address).await.ok().filter(|response| node_number(response.node_id) == *node)?;
+            transport.identify(address).await.ok().filter(|response| RaftId(response.node_id).number() == *node)?;
         Some((*node, response))
     });
     let mut responses: PeerResponses = join_all(requests).await.into_iter().flatten().collect();
     let clocks = &transport.clocks;
     // Record each clock twice, because a first reading that is ahead invalidates the others.
     for (node, response) in responses.iter().chain(&responses) {
-        clocks.record(*node, response.unix_ms);
+        clocks.record(RaftId(*node), response.unix_ms);
     }
     take_restoring_nodes(&mut responses);
     let blocker = match find_restored_cluster(Some(backup), &options.peers, &responses) {

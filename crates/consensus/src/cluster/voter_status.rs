@@ -1,7 +1,7 @@
 //! Determines from local state whether a data directory is, or ever was, a voter.
 
 use crate::storage::identity::Identity;
-use crate::types::{Membership, is_joined_id};
+use crate::types::Membership;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoterStatus {
@@ -26,7 +26,7 @@ impl VoterStatus {
         latest: &Membership,
     ) -> Self {
         let id = identity.node_id;
-        if !is_joined_id(id) {
+        if !id.is_joined() {
             return if latest.nodes().next().is_some() { Self::Member } else { Self::NeverVoter };
         }
         // A joining directory replays old memberships first. It counts as a member only once it is in every voter set:
@@ -47,7 +47,8 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::types::{Member, RaftId, joined_id};
+    use crate::types::Member;
+    use crate::types::RaftId;
 
     fn identity(node_id: RaftId) -> Identity {
         Identity { node_id, incarnation: 0, cluster: None }
@@ -63,10 +64,10 @@ mod tests {
     /// The node was killed just after its promotion, and another directory replaced it before it restarted.
     #[test]
     fn joined_node_is_unconfirmed_until_promotion_commits() {
-        let own = joined_id(3, 1 << 40);
-        let before = membership(&[&[1, 2, 3]], own);
-        let joint = membership(&[&[1, 2, 3], &[1, 2, own]], own);
-        let after = membership(&[&[1, 2, own]], own);
+        let own = RaftId::joined(3, 1 << 40);
+        let before = membership(&[&[RaftId(1), RaftId(2), RaftId(3)]], own);
+        let joint = membership(&[&[RaftId(1), RaftId(2), RaftId(3)], &[RaftId(1), RaftId(2), own]], own);
+        let after = membership(&[&[RaftId(1), RaftId(2), own]], own);
         let cases = [(&before, &before), (&before, &joint), (&joint, &joint), (&joint, &after), (&after, &after)];
         let cases =
             cases.map(|(committed, latest)| VoterStatus::from_memberships(identity(own), false, committed, latest));
@@ -86,9 +87,9 @@ mod tests {
 
     #[test]
     fn initial_node_is_member_once_log_has_membership() {
-        let initial = membership(&[&[1, 2, 3]], 1);
+        let initial = membership(&[&[RaftId(1), RaftId(2), RaftId(3)]], RaftId(1));
         let none = Membership::default();
-        assert_eq!(VoterStatus::from_memberships(identity(3), false, &none, &initial), VoterStatus::Member);
-        assert_eq!(VoterStatus::from_memberships(identity(3), false, &none, &none), VoterStatus::NeverVoter);
+        assert_eq!(VoterStatus::from_memberships(identity(RaftId(3)), false, &none, &initial), VoterStatus::Member);
+        assert_eq!(VoterStatus::from_memberships(identity(RaftId(3)), false, &none, &none), VoterStatus::NeverVoter);
     }
 }

@@ -8,39 +8,33 @@
 //! The same scan detects a restored cluster that has replaced this one, wherever it runs.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
-use crate::apply::published::PublishedState;
-use crate::integrity::retirement::{self, find_replaced_reason};
-use crate::raft::{Raft, membership};
-use crate::storage::identity::IdentityFile;
-use crate::storage::past_addresses::{self, PeerLocations};
-use crate::transport::Transport;
-use crate::types::node_number;
-use crate::types::runtime::spawn_blocking;
+use super::Action;
+use crate::storage::stop_marker::StopMarker;
+use crate::types::{NodeNumber, RaftId};
 
-/// How often to query the addresses at which no member of this cluster responds.
-const SCAN_INTERVAL: Duration = Duration::from_secs(3);
-/// The polling interval while this node does not belong to a cluster yet.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The nodes in `--peers` that belong to other clusters. `None` until the first scan.
 #[derive(Debug, Default)]
-pub(crate) struct ForeignNodes(Mutex<Option<BTreeSet<(u64, String)>>>);
+pub(crate) struct ForeignClusterCheck {
+    /// The nodes in `--peers` that belong to other clusters, with their addresses. `None` until the first scan.
+    foreign_nodes: Option<BTreeSet<(NodeNumber, String)>>,
+}
 
-impl ForeignNodes {
+#[derive(Debug)]
+pub(super) struct PeerScan<'a> {
+    pub(super) own_cluster: &'a str,
+    /// The clusters that this node's cluster has replaced. Their nodes are not foreign, because they stop themselves.
+    pub(super) replaced_clusters: &'a [String],
+    /// The responses, each with its address if that is in `--peers`.
+    pub(super) responses: &'a [(Option<String>, pb::IdentifyResponse)],
+}
+
+impl ForeignClusterCheck {
     /// Describes the foreign nodes for use in messages. Returns `None` if there are none, or before the first scan.
     pub(crate) fn describe(&self) -> Option<String> {
-        let foreign_nodes = self.0.lock();
         let descriptions: Vec<String> =
-            foreign_nodes.iter().flatten().map(|(node, address)| format!("node {node} at {address}")).collect();
+            self.foreign_nodes.iter().flatten().map(|(node, address)| format!("node {node} at {address}")).collect();
         match &*descriptions {
             [] => None,
             [one] => Some(format!("{one} belongs to another cluster")),
@@ -50,12 +44,12 @@ impl ForeignNodes {
 
     /// Returns the reason why this node must not grant new locks, if any. `voters` are the node numbers of its
     /// cluster's voters, and `listed` those in its `--peers`.
-    pub(crate) fn restriction_reason(&self, voters: &BTreeSet<u64>, listed: &[u64]) -> Option<String> {
+    pub(crate) fn restriction_reason(&self, voters: &BTreeSet<NodeNumber>, listed: &[NodeNumber]) -> Option<String> {
         // At most one cluster can include a majority of the same list.
         if 2 * listed.iter().filter(|node| voters.contains(node)).count() > listed.len() {
             return None;
         }
-        if self.0.lock().is_none() {
+        if self.foreign_nodes.is_none() {
             return Some("checking whether the other nodes in --peers belong to another cluster".to_owned());
         }
         self.describe().map(|description| {
@@ -66,93 +60,50 @@ impl ForeignNodes {
             )
         })
     }
-}
 
-pub(crate) struct ForeignClusterDetector {
-    pub(crate) raft: Raft,
-    pub(crate) published: Arc<PublishedState>,
-    pub(crate) identity: Arc<IdentityFile>,
-    pub(crate) transport: Arc<Transport>,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) foreign_nodes: Arc<ForeignNodes>,
-    /// Set to the reason once another cluster has replaced this one.
-    pub(crate) replaced_reason: watch::Sender<Option<String>>,
-}
-
-impl ForeignClusterDetector {
-    /// Scans periodically until the future is dropped.
-    pub(crate) async fn run(self) {
-        let mut saved = past_addresses::read(&self.data_dir);
-        loop {
-            let Some(cluster) = self.identity.get().cluster else {
-                tokio::time::sleep(RETRY_INTERVAL).await;
-                continue;
-            };
-            self.save_addresses(&mut saved).await;
-            self.scan(&cluster.to_string()).await;
-            tokio::time::sleep(SCAN_INTERVAL).await;
-        }
-    }
-
-    async fn scan(&self, own_cluster: &str) {
-        let members = membership::members(&self.raft);
-        let book = &self.transport.address_book;
-        let requests = book.unreached_addresses(&members).into_iter().map(|address| async move {
-            let response = self.transport.identify(&address).await.ok()?;
-            Some((address, response))
+    pub(super) fn on_scan(&mut self, scan: &PeerScan<'_>) -> Vec<Action> {
+        let foreign_nodes = scan.responses.iter().filter_map(|(address, response)| {
+            let cluster = response.cluster_id.as_ref().filter(|_| !response.members.is_empty())?;
+            let is_foreign = cluster != scan.own_cluster && !scan.replaced_clusters.contains(cluster);
+            Some((RaftId(response.node_id).number(), address.clone().filter(|_| is_foreign)?))
         });
-        let responses: Vec<(String, pb::IdentifyResponse)> = join_all(requests).await.into_iter().flatten().collect();
-        if let Some(reason) = find_replaced_reason(own_cluster, responses.iter().map(|(_, response)| response)) {
-            retirement::set_replaced_reason(&self.replaced_reason, reason);
-        }
-        let replaced: Vec<String> =
-            self.published.state.read().replaced_clusters().iter().map(|lost| lost.cluster.to_string()).collect();
-        let is_foreign_node = |response: &pb::IdentifyResponse| {
-            let is_foreign = |cluster: &String| cluster != own_cluster && !replaced.contains(cluster);
-            !response.members.is_empty() && response.cluster_id.as_ref().is_some_and(is_foreign)
-        };
-        let found =
-            responses.iter().filter(|(address, response)| book.is_configured(address) && is_foreign_node(response));
-        self.record(found.map(|(address, response)| (node_number(response.node_id), address.clone())).collect());
-    }
-
-    fn record(&self, found: BTreeSet<(u64, String)>) {
-        let before = self.foreign_nodes.0.lock().replace(found.clone()).unwrap_or_default();
-        if before == found {
-            return;
-        }
-        match self.foreign_nodes.describe() {
-            Some(description) => {
-                tracing::warn!("{description}: see \"Nodes of different clusters\" in docs/runbook.md")
+        let foreign_nodes: BTreeSet<_> = foreign_nodes.collect();
+        if self.foreign_nodes.replace(foreign_nodes.clone()).unwrap_or_default() != foreign_nodes {
+            match self.describe() {
+                Some(nodes) => tracing::warn!("{nodes}: see \"Nodes of different clusters\" in docs/runbook.md"),
+                None => tracing::info!("no reachable node in --peers belongs to another cluster anymore"),
             }
-            None => tracing::info!("no reachable node in --peers belongs to another cluster anymore"),
         }
+        let replaced = find_replaced_reason(scan.own_cluster, scan.responses.iter().map(|(_, response)| response));
+        Vec::from_iter(replaced.map(|message| Action::Stop(StopMarker::Retired, message)))
     }
+}
 
-    /// Persists the known node addresses if they have changed.
-    async fn save_addresses(&self, saved: &mut PeerLocations) {
-        let known = PeerLocations {
-            addresses: self.transport.address_book.past_addresses(),
-            hosts: self.transport.known_hosts(),
-        };
-        if known == *saved {
-            return;
-        }
-        let (data_dir, before, current) = (self.data_dir.clone(), saved.clone(), known.clone());
-        match spawn_blocking(move || past_addresses::write(&data_dir, &before, &current)).await {
-            Ok(Ok(())) => *saved = known,
-            Ok(Err(error)) => tracing::warn!(%error, "failed to save the node addresses"),
-            Err(error) => tracing::warn!(%error, "failed to save the node addresses"),
-        }
-    }
+/// Returns the reason to stop if any response reports that cluster `own` has been replaced.
+pub(crate) fn find_replaced_reason<'a>(
+    own: &str,
+    responses: impl IntoIterator<Item = &'a pb::IdentifyResponse>,
+) -> Option<String> {
+    let successor = responses.into_iter().find(|response| response.replaced.iter().any(|lost| lost == own))?;
+    Some(replaced_message(own, successor.cluster_id.as_deref()?))
+}
+
+/// Builds the message with which a node of a replaced cluster stops.
+pub(super) fn replaced_message(lost: &str, successor: &str) -> String {
+    format!(
+        "this data directory belongs to cluster {lost}, which was replaced by cluster {successor}. Move the directory \
+         aside so that this node can join the new cluster, or keep the node stopped"
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn foreign_nodes(found: &[u64]) -> ForeignNodes {
-        ForeignNodes(Mutex::new(Some(found.iter().map(|node| (*node, format!("10.0.0.{node}:7401"))).collect())))
+    fn foreign_nodes(found: &[u64]) -> ForeignClusterCheck {
+        ForeignClusterCheck {
+            foreign_nodes: Some(found.iter().map(|node| (*node, format!("10.0.0.{node}:7401"))).collect()),
+        }
     }
 
     #[test]
@@ -173,7 +124,7 @@ mod tests {
     fn single_node_is_unrestricted_once_scan_finds_no_foreign_node() {
         let (alone, listed) = (BTreeSet::from([1]), [1, 2, 3]);
         assert_eq!(foreign_nodes(&[]).restriction_reason(&alone, &listed), None);
-        assert_eq!(ForeignNodes::default().restriction_reason(&alone, &[1]), None, "there is nobody to ask");
-        assert!(ForeignNodes::default().restriction_reason(&alone, &listed).is_some(), "it has not asked yet");
+        assert_eq!(ForeignClusterCheck::default().restriction_reason(&alone, &[1]), None, "there are no other nodes");
+        assert!(ForeignClusterCheck::default().restriction_reason(&alone, &listed).is_some(), "no scan has run yet");
     }
 }

@@ -19,7 +19,11 @@
 //!
 //! In addition, a node never votes for a candidate whose log is known to conflict with the entries that it has applied.
 //!
-//! # What each module detects
+//! # Structure
+//!
+//! [`IntegrityState::step`] makes every decision. It is synchronous and does no I/O: it takes an [`Event`] and returns
+//! [`Action`]s. The [`driver`] turns peer requests and the responses to its queries into events, and executes the
+//! actions. Each check has a module:
 //!
 //! - [`rollback`]: this node has lost votes or entries that it acknowledged. Implements steps 3 to 5.
 //! - [`log_conflict`]: a leader's log conflicts with entries that this node has applied. The node rejects that leader,
@@ -27,11 +31,113 @@
 //! - [`divergence`]: nodes have different state hashes after the same log entry. A node stops unless a majority of the
 //!   voters confirms its hash.
 //! - [`foreign_cluster`]: a node in `--peers` belongs to another cluster. This node grants no new locks, unless its own
-//!   cluster includes a majority of `--peers`.
-//! - [`retirement`]: a restored cluster has replaced this node's cluster. The node stops permanently.
+//!   cluster includes a majority of `--peers`. If a restored cluster has replaced its own, it stops permanently.
 
 pub(crate) mod divergence;
+pub(crate) mod driver;
 pub(crate) mod foreign_cluster;
-pub(crate) mod log_conflict;
-pub(crate) mod retirement;
-pub(crate) mod rollback;
+mod log_conflict;
+mod rollback;
+#[cfg(test)]
+mod tests;
+
+use self::divergence::{DivergenceCheck, HashReports};
+use self::foreign_cluster::{ForeignClusterCheck, PeerScan};
+use self::log_conflict::{ConflictingEntry, LeaderReport, LogConflictCheck};
+use self::rollback::{AckReports, RollbackCheck};
+use crate::storage::stop_marker::StopMarker;
+use crate::types::{LeaderId, LogId, RaftId};
+
+/// Something that this node has observed, with all the facts that the decision needs.
+#[derive(Debug)]
+enum Event<'a> {
+    /// A candidate requests a vote or a pre-vote.
+    VoteRequested { candidate: LeaderId, last_log_id: Option<LogId> },
+    /// The other members have responded to [`Query::Acks`].
+    AcksReported(AckReports),
+    /// A leader opens a stream of appends or of snapshot chunks.
+    StreamOpened { leader: RaftId },
+    /// A leader has sent an append, a heartbeat or a snapshot.
+    EntriesReceived { leader: LeaderId, conflict: Option<ConflictingEntry> },
+    /// A leader has responded to [`Query::Leader`].
+    LeaderReported(LeaderReport),
+    /// The members have responded to the periodic query for their state hashes.
+    HashesReported(&'a HashReports),
+    /// The members have responded to [`Query::HashesFrom`].
+    MismatchRechecked(&'a HashReports),
+    /// The addresses at which no member responds have been queried.
+    PeersScanned(PeerScan<'a>),
+    /// A node of cluster `successor` reports that its cluster has replaced cluster `lost`.
+    RetireRequested { own_cluster: &'a str, lost: &'a str, successor: &'a str },
+}
+
+/// What the driver must do in response to an event.
+#[derive(Debug, PartialEq, Eq)]
+enum Action {
+    /// Reject the peer's request with this message.
+    Reject(String),
+    /// Allow or forbid this node to start elections.
+    AllowCampaign(bool),
+    /// Query other nodes, and report their responses as the next event.
+    Query(Query),
+    /// Write the marker to the data directory, and stop the node with this message. Returned at most once.
+    Stop(StopMarker, String),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Query {
+    /// What this node has acknowledged to each of the other members.
+    Acks,
+    /// The last entry and the followers of the leader that opened the stream.
+    Leader,
+    /// Each member's state hashes from this log index onward.
+    HashesFrom(u64),
+}
+
+/// Everything that the checks have found under one Raft id.
+#[derive(Debug)]
+pub(crate) struct IntegrityState {
+    own_id: RaftId,
+    rollback: RollbackCheck,
+    log_conflict: LogConflictCheck,
+    pub(crate) divergence: DivergenceCheck,
+    pub(crate) foreign_cluster: ForeignClusterCheck,
+    is_stopping: bool,
+}
+
+impl IntegrityState {
+    fn new(own_id: RaftId) -> Self {
+        let (rollback, log_conflict, divergence, foreign_cluster) = Default::default();
+        Self { own_id, rollback, log_conflict, divergence, foreign_cluster, is_stopping: false }
+    }
+
+    fn step(&mut self, event: Event<'_>) -> Vec<Action> {
+        let mut actions = match event {
+            Event::VoteRequested { candidate, last_log_id } => {
+                let is_unsafe = self.rollback.rejects_vote(candidate, last_log_id)
+                    || self.log_conflict.recheck(candidate.node_id, last_log_id.map(|last| last.leader_id));
+                let message = "vote rejected: this node may have acknowledged entries that the candidate lacks";
+                Vec::from_iter(is_unsafe.then(|| Action::Reject(message.to_owned())))
+            }
+            Event::AcksReported(reports) => self.rollback.on_acks(&reports),
+            Event::StreamOpened { leader } => self.log_conflict.on_stream_opened(leader),
+            Event::EntriesReceived { leader, conflict } => self.log_conflict.on_entries(leader, conflict),
+            Event::LeaderReported(report) => self.log_conflict.on_leader_report(self.own_id, &report),
+            Event::HashesReported(reports) => self.divergence.on_hashes(self.own_id, reports),
+            Event::MismatchRechecked(reports) => self.divergence.on_recheck(self.own_id, reports),
+            Event::PeersScanned(scan) => self.foreign_cluster.on_scan(&scan),
+            Event::RetireRequested { own_cluster, lost, successor } => {
+                let is_replaced = own_cluster == lost && lost != successor;
+                let message = is_replaced.then(|| foreign_cluster::replaced_message(lost, successor));
+                Vec::from_iter(message.map(|message| Action::Stop(StopMarker::Retired, message)))
+            }
+        };
+        // Only the first reason to stop is recorded.
+        actions.retain(|action| !matches!(action, Action::Stop(..)) || !std::mem::replace(&mut self.is_stopping, true));
+        assert!(
+            self.rollback == RollbackCheck::Intact || !actions.contains(&Action::AllowCampaign(true)),
+            "a node must not campaign while it may lack acknowledged entries"
+        );
+        actions
+    }
+}

@@ -27,7 +27,7 @@ use crate::leader::leadership::Leadership;
 use crate::raft::{Raft, membership};
 use crate::transport::Transport;
 use crate::types::runtime::spawn;
-use crate::types::{Vote, node_number};
+use crate::types::{RaftId, Vote};
 
 /// The number of probes after a broken stream. An exiting process may still accept connections briefly after its first
 /// connection breaks.
@@ -111,7 +111,7 @@ impl LeaderMonitor {
         if !self.transport.is_connection_refused(&address, probes_max).await || self::current_vote(&self.raft) != vote {
             return;
         }
-        tracing::info!(leader = node_number(leader), "the leader's process has exited");
+        tracing::info!(leader = leader.number(), "the leader's process has exited");
         // A transfer to the old leader itself makes openraft revoke the leader lease. It names no other successor, so
         // no node campaigns without a pre-vote as a result.
         let revoke_lease = TransferLeaderRequest::new(vote, leader, None);
@@ -122,7 +122,7 @@ impl LeaderMonitor {
 
     /// Takes turns campaigning with the other followers until this node's vote changes, whether to itself or to another
     /// candidate.
-    async fn campaign(&self, old_leader: u64, vote: Vote) {
+    async fn campaign(&self, old_leader: RaftId, vote: Vote) {
         let (position, followers) = self.campaign_position(old_leader);
         if !self.is_voter() || self.leadership.apply_lag() > APPLY_LAG_MAX {
             return;
@@ -149,7 +149,7 @@ impl LeaderMonitor {
     }
 
     /// Returns this node's position among the remaining voters, and the number of those voters.
-    fn campaign_position(&self, old_leader: u64) -> (u32, u32) {
+    fn campaign_position(&self, old_leader: RaftId) -> (u32, u32) {
         let membership = membership::latest(&self.raft);
         let remaining = membership.voter_ids().filter(|id| *id != old_leader);
         remaining.fold((0, 0), |(position, count), id| (position + u32::from(id < *self.raft.node_id()), count + 1))

@@ -17,7 +17,7 @@ use crate::apply::commit_notices::UrgentCommit;
 use crate::leader::queue::{COMMAND_BYTES_MAX, PENDING_MAX, Proposal, ProposalResult, ProposerHandle, Reply};
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::runtime::spawn;
-use crate::types::{Member, node_number};
+use crate::types::{Member, RaftId};
 
 const COMMANDS_PER_MESSAGE_MAX: usize = 1_024;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ struct ForwardProgress {
 }
 
 struct LeaderStream {
-    leader: u64,
+    leader: RaftId,
     member: Member,
     commands: mpsc::Sender<ForwardedProposal>,
 }
@@ -67,7 +67,7 @@ impl Forwarder {
     }
 
     /// Sends one command to the leader. If `reply` is dropped, the stream broke and the command's outcome is unknown.
-    pub(crate) fn forward(&self, leader: u64, member: &Member, command: Bytes, reply: Reply) {
+    pub(crate) fn forward(&self, leader: RaftId, member: &Member, command: Bytes, reply: Reply) {
         let mut current = self.current.lock();
         let usable =
             current.as_ref().is_some_and(|c| c.leader == leader && c.member == *member && !c.commands.is_closed());
@@ -104,7 +104,7 @@ pub(crate) type PendingReplies = BTreeMap<u64, Reply>;
 /// Runs a stream to one leader until the stream breaks or the sender of `commands` is dropped.
 async fn run_stream(
     transport: Arc<Transport>,
-    leader: u64,
+    leader: RaftId,
     member: Member,
     mut commands: mpsc::Receiver<ForwardedProposal>,
     progress: Arc<ForwardProgress>,
@@ -116,7 +116,7 @@ async fn run_stream(
     let mut outcomes = match client.forward(request).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
-            tracing::debug!(leader = node_number(leader), %status, "cannot open a forwarding stream to the leader");
+            tracing::debug!(leader = leader.number(), %status, "cannot open a forwarding stream to the leader");
             // After a stale DNS lookup, this connection may point to a different node.
             transport.drop_connection(&transport.address_book.address(leader, &member), ConnectionPurpose::Forward);
             transport.address_book.mark_suspect(leader);
@@ -160,7 +160,7 @@ async fn run_stream(
                 }
                 Ok(None) => return,
                 Err(status) => {
-                    tracing::debug!(leader = node_number(leader), %status, "the forwarding stream to the leader failed");
+                    tracing::debug!(leader = leader.number(), %status, "the forwarding stream to the leader failed");
                     return;
                 }
             },

@@ -16,7 +16,7 @@ use crate::raft::Raft;
 use crate::raft::network::Network;
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
-use crate::types::{LeaderId, LogId, Member, Role, node_number};
+use crate::types::{LeaderId, LogId, Member, NodeNumber, RaftId, Role};
 
 /// How often the age of the last contact is checked.
 const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,19 +45,19 @@ pub(crate) struct Leadership {
 /// Publishes the current leader to subscribers. It survives a change of this node's Raft id.
 #[derive(Clone, Default)]
 pub(crate) struct KnownLeader {
-    raft_id: watch::Sender<Option<u64>>,
-    node_number: watch::Sender<Option<u64>>,
+    raft_id: watch::Sender<Option<RaftId>>,
+    node_number: watch::Sender<Option<NodeNumber>>,
 }
 
 impl KnownLeader {
     /// Subscribes to the leader's node number.
-    pub(crate) fn node_number(&self) -> watch::Receiver<Option<u64>> {
+    pub(crate) fn node_number(&self) -> watch::Receiver<Option<NodeNumber>> {
         self.node_number.subscribe()
     }
 
-    fn set(&self, leader: Option<u64>) {
+    fn set(&self, leader: Option<RaftId>) {
         self.node_number.send_if_modified(|current| {
-            let (number, before) = (leader.map(node_number), *current);
+            let (number, before) = (leader.map(RaftId::number), *current);
             *current = number;
             if before != number {
                 tracing::info!(leader = number, before, "leader changed");
@@ -189,17 +189,17 @@ impl Leadership {
     }
 
     /// Subscribes to the leader's Raft id. The value is `None` while this node is not in contact with a leader.
-    pub(crate) fn known_leader(&self) -> watch::Receiver<Option<u64>> {
+    pub(crate) fn known_leader(&self) -> watch::Receiver<Option<RaftId>> {
         self.known_leader.raft_id.subscribe()
     }
 
     /// Returns the Raft id and membership record of the leader according to openraft. Commands are sent to that leader.
-    pub(crate) fn current_leader(&self) -> Option<(u64, Member)> {
+    pub(crate) fn current_leader(&self) -> Option<(RaftId, Member)> {
         self.with_current_leader(|leader, member| (leader, member.clone()))
     }
 
     /// Like [`Self::current_leader`], but without cloning the member.
-    pub(crate) fn with_current_leader<T>(&self, f: impl FnOnce(u64, &Member) -> T) -> Option<T> {
+    pub(crate) fn with_current_leader<T>(&self, f: impl FnOnce(RaftId, &Member) -> T) -> Option<T> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::leader::leadership::Leadership;
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
-use crate::types::{RaftId, Role, Vote, node_number};
+use crate::types::{RaftId, Role, Vote};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long this node must have led, and the preferred voter must have been healthy, before the first transfer.
@@ -42,10 +42,7 @@ pub(crate) async fn run(leadership: Arc<Leadership>, own_priority: u32) {
         if let Some(preferred) =
             preferred_leader(own_priority, leadership.network.transport.links.leader_candidates(since))
         {
-            tracing::info!(
-                to = node_number(preferred),
-                "transferring leadership to a node with a higher leader-priority"
-            );
+            tracing::info!(to = preferred.number(), "transferring leadership to a node with a higher leader-priority");
             schedule.record_transfer(now);
             transfer_leadership(&leadership, Some(preferred), TransferInitiator::Node).await;
         }
@@ -92,9 +89,9 @@ mod tests {
 
     #[test]
     fn only_higher_priority_causes_transfer() {
-        assert_eq!(preferred_leader(0, vec![(0, 2), (0, 3)]), None);
-        assert_eq!(preferred_leader(5, vec![(5, 2), (1, 3)]), None);
-        assert_eq!(preferred_leader(1, vec![(9, 2), (5, 3)]), Some(2));
+        assert_eq!(preferred_leader(0, vec![(0, RaftId(2)), (0, RaftId(3))]), None);
+        assert_eq!(preferred_leader(5, vec![(5, RaftId(2)), (1, RaftId(3))]), None);
+        assert_eq!(preferred_leader(1, vec![(9, RaftId(2)), (5, RaftId(3))]), Some(RaftId(2)));
     }
 
     /// Returns the number of seconds from the start of a leadership until its transfer.

@@ -17,7 +17,7 @@ use crate::raft::{Raft, membership};
 use crate::transport::links::ProbeReport;
 use crate::transport::{Client, ConnectionPurpose, Transport};
 use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
-use crate::types::{RaftId, histogram, node_number};
+use crate::types::{NodeNumber, RaftId, histogram};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Independent of the measured round trip, because a probe must still succeed right after the round trip has increased.
@@ -43,7 +43,7 @@ impl Prober {
         let mut reported_skew = false;
         loop {
             let peers = probe_targets(&self.raft, &self.published, &self.transport);
-            self.transport.clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| node_number(*id) != node));
+            self.transport.clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| id.number() != node));
             self.transport.links.set_peers(&peers.iter().map(|(id, _)| *id).collect::<Vec<_>>());
             self.update_timing();
             self.log_clock_skew(&mut reported_skew);
@@ -115,13 +115,14 @@ impl Prober {
         let membership = membership::latest(&self.raft);
         membership
             .get_node(&id)
-            .filter(|member| (id, member.incarnation) == (response.node_id, response.incarnation))?;
+            .filter(|member| (id.0, member.incarnation) == (response.node_id, response.incarnation))?;
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         let own_ms = i64::try_from(self.published.clock.unix().saturating_sub(round_trip / 2).as_millis()).ok();
         let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
         let voters = membership::voter_node_numbers(&self.raft);
         let reached = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
-        let has_same_leader = response.leader.is_some() && response.leader == *self.leadership.known_leader().borrow();
+        let has_same_leader =
+            response.leader.is_some() && response.leader.map(RaftId) == *self.leadership.known_leader().borrow();
         let has_caught_up = required_index.is_some_and(|required_index| response.applied >= required_index);
         Some(ProbeReport {
             clock_offset_ms: peer_ms.zip(own_ms).map(|(peer, own)| peer - own),
@@ -169,23 +170,24 @@ pub(crate) async fn read_clocks(raft: &Raft, published: &PublishedState, transpo
 fn probe_targets(raft: &Raft, published: &PublishedState, transport: &Transport) -> Vec<(RaftId, String)> {
     let (book, own) = (&transport.address_book, *raft.node_id());
     let members = membership::members(raft);
-    let others = members.iter().filter(|(id, _)| node_number(*id) != node_number(own));
+    let others = members.iter().filter(|(id, _)| id.number() != own.number());
     let mut peers: Vec<_> = others.map(|(id, member)| (*id, book.address(*id, member))).collect();
     let is_serving = {
         let state = published.state.read();
         state.cluster().is_some() && state.grace_period_left_ms().is_none()
     };
     if !is_serving {
-        let is_new = |node: u64| node != node_number(own) && members.iter().all(|(id, _)| node_number(*id) != node);
-        peers.extend(book.configured_addresses().clone().into_iter().filter(|(node, _)| is_new(*node)));
+        let is_new = |node: NodeNumber| node != own.number() && members.iter().all(|(id, _)| id.number() != node);
+        let new_nodes = book.configured_addresses().iter().filter(|(node, _)| is_new(**node));
+        peers.extend(new_nodes.map(|(node, address)| (RaftId(*node), address.clone())));
     }
     peers
 }
 
 /// Records the peer's wall clock, which is used to derive tokens and terms. `response` is `None` if the request failed.
 fn record_clock(transport: &Transport, id: RaftId, response: Option<&pb::IdentifyResponse>) {
-    match response.filter(|response| node_number(response.node_id) == node_number(id) && response.unix_ms > 0) {
+    match response.filter(|response| RaftId(response.node_id).number() == id.number() && response.unix_ms > 0) {
         Some(response) => transport.clocks.record(id, response.unix_ms),
-        None => transport.clocks.mark_unreachable(|node| node == node_number(id)),
+        None => transport.clocks.mark_unreachable(|node| node == id.number()),
     }
 }

@@ -19,6 +19,7 @@ use crate::leader::queue::PENDING_MAX;
 use crate::raft::Raft;
 use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::transport::{ConnectionPurpose, Transport};
+use crate::types::RaftId;
 use crate::types::runtime::spawn;
 
 /// The timeout for one round on a fast network.
@@ -89,7 +90,7 @@ impl ReadIndex {
 /// point from the leader.
 pub(crate) async fn wait_for_barrier<A>(
     request_point: impl Fn() -> A,
-    mut leader: watch::Receiver<Option<u64>>,
+    mut leader: watch::Receiver<Option<RaftId>>,
     mut applied: watch::Receiver<u64>,
 ) -> Option<LogTime>
 where
@@ -164,17 +165,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn read_barrier_retries_after_leader_change() {
-        let (leader, applied) = (watch::Sender::new(Some(1)), watch::Sender::new(5));
+        let (leader, applied) = (watch::Sender::new(Some(RaftId(1))), watch::Sender::new(5));
         let request_count = Cell::new(0);
         let request_point = || {
             request_count.set(request_count.get() + 1);
-            let index = if *leader.borrow() == Some(1) { 9 } else { 6 };
+            let index = if *leader.borrow() == Some(RaftId(1)) { 9 } else { 6 };
             std::future::ready(Some(ReadPoint { index, clock: None }))
         };
         let read = wait_for_barrier(request_point, leader.subscribe(), applied.subscribe());
         let elected = async {
             tokio::time::sleep(RETRY_INTERVAL).await;
-            leader.send_replace(Some(2));
+            leader.send_replace(Some(RaftId(2)));
             applied.send_replace(6);
         };
         let read = tokio::time::timeout(ROUND_TIMEOUT, read);

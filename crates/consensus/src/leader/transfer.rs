@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
-use crate::types::{RaftId, node_number};
+use crate::types::RaftId;
 
 /// Long enough for an election on a busy machine and a fast network. After this timeout, the node shuts down anyway.
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
     let transferred =
         tokio::time::timeout(timeout, trigger_and_wait(leadership, successor, TransferInitiator::Node)).await;
-    let successor = node_number(successor);
+    let successor = successor.number();
     match transferred {
         Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),
         Err(_) => tracing::warn!(successor, "leadership transfer timed out; stopping anyway"),
@@ -65,7 +65,7 @@ pub(crate) async fn transfer_leadership(
                 tokio::time::timeout(timeout(ELECTION_TIMEOUT), trigger_and_wait(leadership, successor, initiator))
                     .await;
         } else {
-            let successor = node_number(successor);
+            let successor = successor.number();
             tracing::warn!(
                 successor,
                 "leadership transfer cancelled: the target node did not catch up with the log in time; this node \

@@ -2,12 +2,12 @@
 //! status.
 
 use super::{Node, RaftInstance};
-use crate::types::{Role, node_number};
+use crate::types::{NodeNumber, RaftId, Role};
 
 impl Node {
     /// Publishes whether this node is out of memory. Returns the node number of a voter that has no memory for more
     /// locks, if any is known. Call this frequently: the leader checks its followers only here.
-    pub fn sync_memory_status(&self, is_full: bool) -> Option<u64> {
+    pub fn sync_memory_status(&self, is_full: bool) -> Option<NodeNumber> {
         let instance = self.instance();
         let memory = &instance.network.memory;
         memory.set_full(is_full);
@@ -23,10 +23,10 @@ impl Node {
 impl RaftInstance {
     /// Returns a voter that is out of memory, from the leader's view. Unresponsive voters are ignored, so that they
     /// cannot block new locks.
-    fn find_out_of_memory_voter(&self) -> Option<u64> {
+    fn find_out_of_memory_voter(&self) -> Option<NodeNumber> {
         let peers = self.network.peer_stats.peers();
         let contact_timeout = self.options.tuning.election_max * 2;
-        let is_out_of_memory = |id: &u64| {
+        let is_out_of_memory = |id: &RaftId| {
             let responsive_peer = || peers.get(id).filter(|peer| peer.has_responded_within(contact_timeout));
             if *id == *self.raft.node_id() {
                 self.network.memory.is_full()
@@ -34,6 +34,6 @@ impl RaftInstance {
                 responsive_peer().is_some_and(|peer| peer.is_out_of_memory())
             }
         };
-        self.voter_sets().into_iter().flatten().find(is_out_of_memory).map(node_number)
+        self.voter_sets().into_iter().flatten().find(is_out_of_memory).map(RaftId::number)
     }
 }

@@ -12,7 +12,7 @@ use crate::integrity::divergence::DivergenceStats;
 use crate::raft::membership;
 use crate::transport::links::Measurements;
 use crate::types::histogram::HistogramSnapshot;
-use crate::types::{RaftId, Role, node_number};
+use crate::types::{NodeNumber, RaftId, Role};
 
 /// A point-in-time sample of a node's metrics.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ pub struct NodeMetrics {
     /// The time from proposing an entry until this node, as the leader, has applied it.
     pub commit_latency: HistogramSnapshot,
     /// The round-trip time of the heartbeats that this node has sent as the leader, by the peer's node number.
-    pub heartbeat_latency: BTreeMap<u64, HistogramSnapshot>,
+    pub heartbeat_latency: BTreeMap<NodeNumber, HistogramSnapshot>,
     /// Round trips and clock skew.
     pub measurements: Measurements,
     /// `None` until the first disk sample has completed.
@@ -67,7 +67,7 @@ impl Node {
             has_leader: leader.is_some(),
             is_leader: leader == Some(*instance.raft.node_id()),
             term: instance.leadership.term(),
-            voters: instance.voter_sets().iter().flatten().map(|id| node_number(*id)).collect::<BTreeSet<_>>().len(),
+            voters: instance.voter_sets().iter().flatten().map(|id| id.number()).collect::<BTreeSet<_>>().len(),
             failures_tolerated: instance.failures_tolerated(),
             applied: *instance.published.applied.borrow(),
             apply_lag: instance.leadership.apply_lag(),

@@ -47,8 +47,7 @@ use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::changes::MembershipChanger;
 use crate::cluster::grace_period;
 use crate::integrity::divergence::DivergenceStats;
-use crate::integrity::foreign_cluster::ForeignNodes;
-use crate::integrity::rollback::RollbackGuard;
+use crate::integrity::driver::Integrity;
 use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::forward::Forwarder;
 use crate::leader::leadership::{KnownLeader, Leadership};
@@ -68,7 +67,7 @@ use crate::storage::identity::IdentityFile;
 use crate::storage::log::LogStore;
 use crate::transport::Transport;
 use crate::types::clock::deadline_after;
-use crate::types::{Member, ReadError, StopReason, node_number};
+use crate::types::{Member, NodeNumber, RaftId, ReadError, StopReason};
 
 /// The delay between attempts to reach a leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -91,6 +90,7 @@ struct RaftInstance {
     forwarder: Forwarder,
     read_index: ReadIndex,
     membership_changer: Arc<MembershipChanger>,
+    integrity: Arc<Integrity>,
     /// Cancels the tasks of this instance.
     stop: CancellationToken,
     /// Tasks that use the data directory. Shutdown waits for them.
@@ -122,18 +122,11 @@ struct NodeContext {
     state_ahead: Arc<StateAheadOfLog>,
     log: LogStore,
     disk: DiskSampler,
-    divergence_stats: Arc<Mutex<DivergenceStats>>,
     membership_state: Arc<Mutex<MembershipState>>,
-    foreign_nodes: Arc<ForeignNodes>,
     /// Describes the unreachable members while there is no quorum.
     no_quorum_reason: Arc<Mutex<Option<Arc<str>>>>,
     known_leader: KnownLeader,
     bootstrap_command: BootstrapCommand,
-    /// Set to the reason once another cluster is reported to have replaced this one.
-    replaced_reason: watch::Sender<Option<String>>,
-    /// Set to the reason once the cluster has continued without this node's latest entries.
-    conflict_reason: watch::Sender<Option<String>>,
-    rollback_guard: Arc<RollbackGuard>,
     peer_listener: PeerListener,
     /// Cancels all tasks of the node.
     shutdown: CancellationToken,
@@ -154,7 +147,7 @@ impl Node {
 
     /// Returns the node number. It stays the same when the node rejoins with a new data directory.
     #[must_use]
-    pub fn id(&self) -> u64 {
+    pub fn id(&self) -> NodeNumber {
         self.instance.options.node_id
     }
 
@@ -207,7 +200,7 @@ impl Node {
     /// Subscribes to the node number of the leader that this node is in contact with. Lock waits end when there has
     /// been no leader for too long.
     #[must_use]
-    pub fn leader(&self) -> watch::Receiver<Option<u64>> {
+    pub fn leader(&self) -> watch::Receiver<Option<NodeNumber>> {
         self.instance.known_leader.node_number()
     }
 
@@ -226,7 +219,7 @@ impl Node {
     /// Returns the results of comparing this node's state hashes with those of the other members.
     #[must_use]
     pub fn divergence_stats(&self) -> DivergenceStats {
-        self.instance.divergence_stats.lock().clone()
+        self.instance().integrity.state().divergence.stats.clone()
     }
 
     /// Returns whether this node is ready to serve requests.
@@ -274,7 +267,7 @@ impl Node {
         }
         let status = self.status().await;
         // A member that was replaced by a new data directory is expected to be unreachable.
-        let replaced = |id| status.nodes.iter().any(|node| node.id == node_number(id) && node.raft_id != id);
+        let replaced = |id: RaftId| status.nodes.iter().any(|node| node.id == id.number() && node.raft_id != id);
         let unreachable = self.instance().transport.address_book.unreachable_reasons(replaced);
         let problem = status.problem.unwrap_or(reason);
         if unreachable.is_empty() { problem } else { format!("{problem}; {}", unreachable.join("; ")) }
@@ -313,7 +306,7 @@ impl Node {
             advice: if restriction.is_some() {
                 None
             } else {
-                status::advice(&members, access_required, instance.foreign_nodes.describe())
+                status::advice(&members, access_required, instance.integrity.state().foreign_cluster.describe())
             },
             problem: status::describe_problem(leader, &membership_state, &members).or(restriction),
             failures_tolerated: status::failures_tolerated(&members, required_index),
@@ -341,7 +334,7 @@ impl Node {
             let address =
                 |id, member: &Member| if id == own { book.own_address.clone() } else { book.address(id, member) };
             let voters = membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?)));
-            voters.map(|(id, member)| (node_number(id), address(id, member))).collect()
+            voters.map(|(id, member)| (id.number(), address(id, member))).collect()
         };
         let mut scan = LongestLeaseScan::new(&self.state());
         while scan.scan_next_chunk(&self.state()) {
@@ -389,7 +382,7 @@ impl RaftInstance {
         };
         let remaining = grace_period::describe_remaining(left_ms, &missing);
         // A leftover restore flag may have caused a wiped node to start a second cluster next to its original one.
-        let foreign_advice = self.foreign_nodes.describe().map(|description| {
+        let foreign_advice = self.integrity.state().foreign_cluster.describe().map(|description| {
             format!(
                 ". However, {description}. If clients are using locks on those nodes, stop this node, move its data \
                  directory aside, and start it without --restore, --grace-period and --holders-stopped"
@@ -401,15 +394,15 @@ impl RaftInstance {
 
     /// Returns the reason why this node grants no new locks, if a foreign cluster may be the authoritative one.
     fn restriction_reason(&self) -> Option<String> {
-        self.foreign_nodes
-            .restriction_reason(&membership::voter_node_numbers(&self.raft), &self.transport.address_book.configured())
+        let (voters, peers) = (membership::voter_node_numbers(&self.raft), self.transport.address_book.configured());
+        self.integrity.state().foreign_cluster.restriction_reason(&voters, &peers)
     }
 
     /// Queries all members for their state, with a short timeout.
     async fn query_members(&self) -> Vec<status::NodeState> {
         let own_id = *self.raft.node_id();
         let membership = membership::latest(&self.raft);
-        let members: Vec<(u64, Member)> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
+        let members: Vec<(RaftId, Member)> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
         let own = status::NodeState {
             id: self.options.node_id,
             raft_id: own_id,
@@ -429,10 +422,10 @@ impl RaftInstance {
             suspends_priorities: self.leadership.suspends_priorities(),
         };
         let mut states = status::query_members(&self.transport, own, members).await;
-        let divergence_stats = self.divergence_stats.lock();
+        let integrity = self.integrity.state();
         for state in &mut states {
             state.is_voter = membership.voter_ids().any(|id| id == state.raft_id);
-            state.agreement = divergence_stats.members.get(&state.raft_id).copied();
+            state.agreement = integrity.divergence.stats.members.get(&state.raft_id).copied();
         }
         states
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{RaftInstance, status};
 use crate::cluster::bootstrap::MembershipState;
-use crate::types::{ReadError, SubmitError, is_joined_id};
+use crate::types::{ReadError, SubmitError};
 
 /// How often a node without a leader checks which members are unreachable. Most elections take less time than this.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,7 +39,7 @@ impl RaftInstance {
     pub(super) fn joining_reason(&self) -> Option<String> {
         match &*self.membership_state.lock() {
             MembershipState::Joining(why) => Some(why.clone()),
-            MembershipState::Bootstrapping(why) if is_joined_id(*self.raft.node_id()) => Some(why.clone()),
+            MembershipState::Bootstrapping(why) if self.raft.node_id().is_joined() => Some(why.clone()),
             MembershipState::Bootstrapping(_) | MembershipState::Member => None,
         }
     }

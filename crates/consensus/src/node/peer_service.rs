@@ -10,7 +10,7 @@ use leasehold_proto::peer::peer_server::Peer;
 use leasehold_state_machine::storage::{SnapshotError, SnapshotReceiver};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -21,9 +21,7 @@ use crate::apply::snapshots::SnapshotStore;
 use crate::cluster::admission::Admission;
 use crate::cluster::grace_period;
 use crate::cluster::remove::{NodeRemover, RemoveOutcome};
-use crate::integrity::log_conflict::LogConflictDetector;
-use crate::integrity::rollback::RollbackGuard;
-use crate::integrity::{divergence, retirement};
+use crate::integrity::driver::{Integrity, hashes};
 use crate::leader::failover::FailoverHandle;
 use crate::leader::leadership::Leadership;
 use crate::leader::queue::ProposerHandle;
@@ -42,7 +40,7 @@ use crate::transport::{
     parse_peer_header, peer_clocks,
 };
 use crate::types::runtime::{spawn, spawn_blocking};
-use crate::types::{LogId, node_number};
+use crate::types::{LogId, RaftId};
 
 const OUTCOMES_PER_MESSAGE_MAX: usize = 1_024;
 
@@ -63,11 +61,8 @@ pub(crate) struct PeerService {
     pub(crate) snapshots: Arc<SnapshotStore>,
     /// Ensures that only one snapshot is received at a time.
     pub(crate) snapshot_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Set to the reason once another cluster has replaced this one.
-    pub(crate) replaced_reason: watch::Sender<Option<String>>,
     pub(crate) log: LogStore,
-    pub(crate) rollback_guard: Arc<RollbackGuard>,
-    pub(crate) log_conflicts: LogConflictDetector,
+    pub(crate) integrity: Arc<Integrity>,
     pub(crate) client_address: String,
     pub(crate) leader_priority: u32,
     pub(crate) stop: CancellationToken,
@@ -92,9 +87,9 @@ impl PeerService {
             return Err(Status::failed_precondition(format!(
                 "the message is for node {} (data directory ID {:016x}), but this is node {} (data directory ID \
                  {:016x}): the directory was wiped or swapped",
-                node_number(to.node),
+                to.node.number(),
                 to.incarnation,
-                node_number(own.node_id),
+                own.node_id.number(),
                 own.incarnation
             )));
         }
@@ -103,7 +98,7 @@ impl PeerService {
         {
             return Err(Status::failed_precondition(format!(
                 "node {} is registered with data directory ID {known:016x}, but the sender has ID {:016x}",
-                node_number(from.node),
+                from.node.number(),
                 from.incarnation
             )));
         }
@@ -128,9 +123,9 @@ impl PeerService {
         let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
         if let Some(address) = address
             && own.cluster.is_none()
-            && node_number(to.node) == node_number(own.node_id)
+            && to.node.number() == own.node_id.number()
         {
-            self.transport.address_book.record_contacting_member(node_number(from.node), address);
+            self.transport.address_book.record_contacting_member(from.node.number(), address);
         }
     }
 
@@ -146,7 +141,7 @@ impl PeerService {
 
     /// Returns the members that have replicated an entry from this leader's term, and therefore all earlier entries
     /// too. Empty if this node is not the leader.
-    fn followers(&self) -> Vec<u64> {
+    fn followers(&self) -> Vec<RaftId> {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         let is_own_entry = |last: &LogId| {
@@ -157,7 +152,7 @@ impl PeerService {
         progress.filter(|(_, last)| last.as_ref().is_some_and(is_own_entry)).map(|(id, _)| *id).collect()
     }
 
-    fn member_incarnation(&self, node: u64) -> Option<u64> {
+    fn member_incarnation(&self, node: RaftId) -> Option<u64> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.membership().get_node(&node).map(|member| member.incarnation)
@@ -165,7 +160,6 @@ impl PeerService {
 
     async fn receive_snapshot(
         &self,
-        leader: u64,
         mut chunks: Streaming<pb::SnapshotChunk>,
     ) -> Result<pb::InstallSnapshotResponse, Status> {
         let _guard = self.snapshot_lock.lock().await;
@@ -190,11 +184,7 @@ impl PeerService {
             SnapshotError::Corrupt { .. } => Status::data_loss(error.to_string()),
             _ => Status::internal(error.to_string()),
         })?;
-        if self.log_conflicts.detect_in_entries(leader, vote, file.header.last_entry) {
-            return Err(Status::failed_precondition(
-                "the snapshot conflicts with entries this node has already applied",
-            ));
-        }
+        self.integrity.check_entries(vote.leader_id, file.header.last_entry)?;
         let snapshot = applier::to_raft_snapshot(file).map_err(|error| Status::internal(error.to_string()))?;
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal_status)?;
         failpoint!("peer_snapshot::answer::before", pass);
@@ -236,12 +226,9 @@ impl Peer for PeerService {
         let role = self.leadership.role();
         let suspends_priorities = self.leadership.suspends_priorities();
         let measurements = self.transport.links.measurements();
-        let leader = *self.leadership.known_leader().borrow();
-        let (in_grace_period, replaced) = {
-            let state = self.published.state.read();
-            let replaced = state.replaced_clusters().iter().map(|lost| lost.cluster.to_string()).collect();
-            (state.grace_period_left_ms().is_some(), replaced)
-        };
+        let leader = self.leadership.known_leader().borrow().map(|id| id.0);
+        let in_grace_period = self.published.state.read().grace_period_left_ms().is_some();
+        let replaced = self.published.replaced_cluster_ids();
         let awaited = if in_grace_period {
             grace_period::missing_voters(&self.raft, &self.transport.address_book)
         } else {
@@ -252,12 +239,12 @@ impl Peer for PeerService {
         let committed = &metrics.committed_membership_config;
         let book = &self.transport.address_book;
         let members = metrics.membership_config.membership().nodes().map(|(id, member)| pb::Member {
-            node_id: *id,
+            node_id: id.0,
             incarnation: member.incarnation,
             peer_address: if *id == own.node_id { book.own_address.clone() } else { book.address(*id, member) },
         });
         Ok(Response::new(pb::IdentifyResponse {
-            node_id: own.node_id,
+            node_id: own.node_id.0,
             incarnation: own.incarnation,
             cluster_id: own.cluster.or(pending_cluster).map(|cluster| cluster.to_string()),
             members: members.collect(),
@@ -268,7 +255,7 @@ impl Peer for PeerService {
             version: crate::types::build_id::full_version(),
             leader,
             membership_at: committed.log_id().map(|id| id.index),
-            voters: committed.membership().voter_ids().collect(),
+            voters: committed.membership().voter_ids().map(|id| id.0).collect(),
             listed: self.transport.address_book.configured(),
             founds_anew: pending_cluster.is_some(),
             awaited,
@@ -278,7 +265,7 @@ impl Peer for PeerService {
             redis_address: self.transport.address_book.redis_address(),
             promise,
             last: self.log.vote_and_last().1.map(convert::log_id_to_pb),
-            followers: self.followers(),
+            followers: self.followers().iter().map(|id| id.0).collect(),
             unix_ms: peer_clocks::unix_ms(&self.published.clock),
             round_trips: measurements.round_trips_to_pb(),
             clock_skew_ms: measurements.clock_skew_ms,
@@ -292,9 +279,8 @@ impl Peer for PeerService {
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.check_sender(request.metadata())?;
-        let leader = parse_peer_header(request.metadata(), FROM_HEADER)?.node;
-        self.log_conflicts.check_leader(leader).await?;
-        let log_conflicts = self.log_conflicts.clone();
+        self.integrity.check_stream(parse_peer_header(request.metadata(), FROM_HEADER)?.node).await?;
+        let integrity = Arc::clone(&self.integrity);
         let (leadership, failover) = (Arc::clone(&self.leadership), Arc::clone(&self.failover));
         let (network, response_network) = (Arc::clone(&self.network), Arc::clone(&self.network));
         let are_heartbeats = request.metadata().contains_key(HEARTBEATS_HEADER);
@@ -307,7 +293,7 @@ impl Peer for PeerService {
             }
             // The first bad message ends the stream.
             std::future::ready(match message {
-                Ok(message) if log_conflicts.detect_in_append(leader, &message) => None,
+                Ok(message) if integrity.check_append(&message).is_err() => None,
                 Ok(message) => convert::append_from_pb(message)
                     .inspect_err(|error| tracing::error!(%error, "rejected an append"))
                     .ok(),
@@ -347,11 +333,7 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let pre_vote = message.pre_vote;
         let vote = convert::vote_request_from_pb(message).map_err(malformed_status)?;
-        if self.rollback_guard.rejects_vote(&vote) || self.log_conflicts.rejects_vote(&vote) {
-            return Err(Status::failed_precondition(
-                "vote rejected: this node may have acknowledged entries that the candidate lacks",
-            ));
-        }
+        self.integrity.check_vote(&vote)?;
         let response = async {
             let response = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };
             response.map_err(fatal_status)
@@ -367,9 +349,8 @@ impl Peer for PeerService {
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::InstallSnapshotResponse>, Status> {
         self.check_sender(request.metadata())?;
-        let leader = parse_peer_header(request.metadata(), FROM_HEADER)?.node;
-        self.log_conflicts.check_leader(leader).await?;
-        let result = self.unless_stopped(self.receive_snapshot(leader, request.into_inner())).await;
+        self.integrity.check_stream(parse_peer_header(request.metadata(), FROM_HEADER)?.node).await?;
+        let result = self.unless_stopped(self.receive_snapshot(request.into_inner())).await;
         if let Err(status) = &result {
             tracing::warn!(%status, "failed to install a snapshot");
         }
@@ -384,10 +365,10 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let from = convert::vote_from_pb(message.from).map_err(malformed_status)?;
         let last = message.last.map(convert::log_id_from_pb).transpose().map_err(malformed_status)?;
-        if !message.automatic && message.to == *self.raft.node_id() {
+        if !message.automatic && RaftId(message.to) == *self.raft.node_id() {
             self.leadership.record_manual_transfer(from);
         }
-        let transfer = TransferLeaderRequest::new(from, message.to, last);
+        let transfer = TransferLeaderRequest::new(from, RaftId(message.to), last);
         // The successor chooses its term immediately, without a pre-vote.
         self.transport.clocks.wait_for_readings().await;
         let response = self.raft.handle_transfer_leader(transfer).await.map_err(fatal_status)?;
@@ -435,13 +416,13 @@ impl Peer for PeerService {
         request: Request<pb::StateHashesRequest>,
     ) -> Result<Response<pb::StateHashesResponse>, Status> {
         self.check_sender(request.metadata())?;
-        Ok(Response::new(divergence::build_response(&self.published, request.into_inner().after)))
+        Ok(Response::new(hashes::build_response(&self.published, request.into_inner().after)))
     }
 
     async fn hand_over(&self, request: Request<pb::HandOverRequest>) -> Result<Response<pb::HandOverResponse>, Status> {
         self.check_sender(request.metadata())?;
-        let leader =
-            transfer_leadership(&self.leadership, Some(request.into_inner().to), TransferInitiator::Operator).await;
+        let successor = Some(RaftId(request.into_inner().to));
+        let leader = transfer_leadership(&self.leadership, successor, TransferInitiator::Operator).await.map(|id| id.0);
         Ok(Response::new(pb::HandOverResponse { leader }))
     }
 
@@ -475,10 +456,8 @@ impl Peer for PeerService {
     }
 
     async fn retire(&self, request: Request<pb::RetireRequest>) -> Result<Response<pb::RetireResponse>, Status> {
-        let pb::RetireRequest { cluster_id: lost, successor_id } = request.into_inner();
-        let is_lost = self.identity.get().cluster.is_some_and(|own| own.to_string() == lost);
-        if is_lost && lost != successor_id {
-            retirement::set_replaced_reason(&self.replaced_reason, retirement::replaced_message(&lost, &successor_id));
+        if let Some(own_cluster) = self.identity.get().cluster {
+            self.integrity.handle_retire(&own_cluster.to_string(), request.get_ref());
         }
         Ok(Response::new(pb::RetireResponse {}))
     }

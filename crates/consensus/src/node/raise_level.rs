@@ -3,7 +3,7 @@
 use leasehold_state_machine::Rejection;
 
 use crate::node::status::NodeState;
-use crate::types::{ReadError, SubmitError, format_nodes};
+use crate::types::{NodeNumber, ReadError, SubmitError, format_nodes};
 
 /// The result of a successful request to raise the format level. The two levels are equal if nothing changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum RaiseLevelError {
     #[error("cannot verify that all nodes support this level: no response from {}: retry once all nodes are up; nothing was done", format_nodes(.unreachable))]
     Unreachable {
         /// The node numbers of the unreachable voters.
-        unreachable: Vec<u64>,
+        unreachable: Vec<NodeNumber>,
     },
     /// Some members do not support the level.
     #[error("format level {level} is not supported by {}: upgrade or unset level-max, then retry; nothing was done", describe_max_levels(.members))]
@@ -28,7 +28,7 @@ pub enum RaiseLevelError {
         /// The requested level.
         level: u32,
         /// Each such member's node number and highest supported level.
-        members: Vec<(u64, u32)>,
+        members: Vec<(NodeNumber, u32)>,
     },
     /// The requested level is below the current one. The level is never lowered.
     #[error("the format level cannot be lowered from {level} to {requested}; nothing was done")]
@@ -48,8 +48,8 @@ pub enum RaiseLevelError {
     Rejected(#[from] Rejection),
 }
 
-fn describe_max_levels(members: &[(u64, u32)]) -> String {
-    let describe = |(id, max): &(u64, u32)| format!("node {id} (up to {max})");
+fn describe_max_levels(members: &[(NodeNumber, u32)]) -> String {
+    let describe = |(id, max): &(NodeNumber, u32)| format!("node {id} (up to {max})");
     members.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
@@ -57,7 +57,7 @@ fn describe_max_levels(members: &[(u64, u32)]) -> String {
 pub(crate) fn target_level(requested: Option<u32>, level: u32, members: &[NodeState]) -> Result<u32, RaiseLevelError> {
     // Ignore unreachable learners. A joining node that does not support the level is rejected later.
     let members = || members.iter().filter(|member| member.is_voter || member.is_up);
-    let unreachable: Vec<u64> = members().filter(|member| !member.is_up).map(|member| member.id).collect();
+    let unreachable: Vec<NodeNumber> = members().filter(|member| !member.is_up).map(|member| member.id).collect();
     if !unreachable.is_empty() {
         return Err(RaiseLevelError::Unreachable { unreachable });
     }
@@ -68,7 +68,7 @@ pub(crate) fn target_level(requested: Option<u32>, level: u32, members: &[NodeSt
         return Err(RaiseLevelError::Downgrade { requested: target, level });
     }
     let too_old = members().filter(|member| member.level_max < target);
-    let unsupported: Vec<(u64, u32)> = too_old.map(|member| (member.id, member.level_max)).collect();
+    let unsupported: Vec<(NodeNumber, u32)> = too_old.map(|member| (member.id, member.level_max)).collect();
     if unsupported.is_empty() {
         Ok(target)
     } else {

@@ -10,7 +10,7 @@ use tonic::Code;
 use super::{Node, RaftInstance};
 use crate::raft::membership;
 use crate::transport::convert::role_from_pb;
-use crate::types::{Member, Role, node_number};
+use crate::types::{Member, NodeNumber, RaftId, Role};
 
 /// Whether a node accepts Redis clients.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,11 +34,11 @@ impl Node {
     }
 
     /// Queries all nodes for their Redis state, with a short timeout.
-    pub async fn redis_nodes(&self) -> BTreeMap<u64, RedisNodeState> {
+    pub async fn redis_nodes(&self) -> BTreeMap<NodeNumber, RedisNodeState> {
         let instance = self.instance();
         let others = membership::peers(&instance.raft).into_iter();
         let requests =
-            others.map(|(id, member)| async move { (node_number(id), instance.query_redis_state(id, &member).await) });
+            others.map(|(id, member)| async move { (id.number(), instance.query_redis_state(id, &member).await) });
         let has_leader = self.leader().borrow().is_some();
         let mut nodes =
             BTreeMap::from([(self.id(), redis_state(instance.transport.address_book.redis_address(), has_leader))]);
@@ -52,10 +52,10 @@ impl Node {
 }
 
 impl RaftInstance {
-    async fn query_redis_state(&self, id: u64, member: &Member) -> RedisNodeState {
+    async fn query_redis_state(&self, id: RaftId, member: &Member) -> RedisNodeState {
         let book = &self.transport.address_book;
         let is_from_member =
-            |response: &pb::IdentifyResponse| response.node_id == id && response.incarnation == member.incarnation;
+            |response: &pb::IdentifyResponse| response.node_id == id.0 && response.incarnation == member.incarnation;
         match self.transport.identify(&book.address(id, member)).await {
             Ok(response) if is_from_member(&response) && role_from_pb(response.role()) != Role::Learner => {
                 redis_state(response.redis_address, response.leader.is_some())

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{Node, RaftInstance};
 use crate::cluster::remove::RemoveOutcome;
 use crate::transport::ConnectionPurpose;
+use crate::types::NodeNumber;
 use crate::types::clock::time_until;
-use crate::types::node_number;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -34,7 +34,7 @@ pub enum RemoveError {
 impl Node {
     /// Permanently removes a node from the cluster. Fails if the reachable nodes would not form a majority without it.
     /// If the node is the leader, leadership is transferred first.
-    pub fn remove(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
+    pub fn remove(&self, node: NodeNumber, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
         Box::pin(async move {
             let (mut was_member, mut in_doubt) = (false, false);
             loop {
@@ -64,15 +64,15 @@ impl Node {
 
 impl RaftInstance {
     /// Returns whether the latest membership in this node's log has a member with this node number.
-    async fn has_member(&self, node: u64) -> bool {
+    async fn has_member(&self, node: NodeNumber) -> bool {
         let is_member = self.raft.with_raft_state(move |state| {
             let membership = state.membership_state.effective().membership();
-            membership.nodes().any(|(id, _)| node_number(*id) == node)
+            membership.nodes().any(|(id, _)| id.number() == node)
         });
         is_member.await.unwrap_or(false)
     }
 
-    async fn request_removal(&self, node: u64) -> RemoveOutcome {
+    async fn request_removal(&self, node: NodeNumber) -> RemoveOutcome {
         use pb::remove_response::Outcome as Wire;
         let Some((leader, member)) = self.leadership.current_leader() else { return RemoveOutcome::NotLeader };
         if leader == *self.raft.node_id() {

@@ -21,6 +21,7 @@ use crate::apply::snapshots::SnapshotStore;
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::changes::MembershipChanger;
 use crate::cluster::restore;
+use crate::integrity::driver::Integrity;
 use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::forward::Forwarder;
 use crate::leader::leadership::{KnownLeader, Leadership};
@@ -39,7 +40,7 @@ use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::clock::EARLIEST_VALID_TIME;
 use crate::types::timing::Timing;
-use crate::types::{StartError, is_joined_id, term};
+use crate::types::{StartError, term};
 
 impl Node {
     /// Starts a node that serves its peers on `peer_listener`. Returns once Raft is running. There may be no leader
@@ -81,7 +82,7 @@ impl Node {
         let recovered = recover(&data_dir, options.storage.clone(), options.level_max).await?;
         if let Some(restore) = &options.restore {
             restore::check_data_dir(restore, &options.data_dir, &identity, &recovered.state)?;
-            if !is_joined_id(identity.get().node_id) {
+            if !identity.get().node_id.is_joined() {
                 identity.begin_bootstrap();
             }
         }
@@ -116,17 +117,12 @@ impl Node {
             state_ahead: Arc::new(recovered.state_ahead),
             log: recovered.log,
             disk: DiskSampler::default(),
-            divergence_stats: Arc::default(),
             membership_state: Arc::new(Mutex::new(MembershipState::Bootstrapping(
                 "this node has not contacted its peers yet".to_owned(),
             ))),
-            foreign_nodes: Arc::default(),
             no_quorum_reason: Arc::default(),
             known_leader: KnownLeader::default(),
             bootstrap_command: BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm),
-            replaced_reason: watch::Sender::new(None),
-            conflict_reason: watch::Sender::new(None),
-            rollback_guard: Arc::default(),
             peer_listener: PeerListener::default(),
             shutdown: CancellationToken::new(),
             stopped: watch::Sender::new(None),
@@ -185,7 +181,9 @@ impl RaftInstance {
             Arc::clone(&quorum_checker),
             stop.clone(),
         );
+        let integrity = Integrity::new(raft.clone(), Arc::clone(published), context.log.clone(), Arc::clone(transport));
         let instance = Arc::new(Self {
+            integrity: Arc::new(integrity),
             forwarder: Forwarder::new(Arc::clone(transport)),
             membership_changer: MembershipChanger::new(raft.clone(), published.clock.clone(), Arc::clone(&leadership)),
             raft,

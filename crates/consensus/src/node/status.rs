@@ -13,7 +13,7 @@ use crate::storage::remedy::CHECK_OTHER_NODES;
 use crate::transport::Transport;
 use crate::transport::convert::role_from_pb;
 use crate::transport::links::Measurements;
-use crate::types::{Member, Role, format_numbers, node_number};
+use crate::types::{Member, NodeNumber, RaftId, Role, format_numbers};
 
 /// One node's view of the cluster.
 #[derive(Debug, Clone)]
@@ -21,9 +21,9 @@ pub struct ClusterStatus {
     /// The cluster id. `None` until the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
     /// The node number of the reporting node.
-    pub node_id: u64,
+    pub node_id: NodeNumber,
     /// The node number of the leader, if known.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeNumber>,
     /// The reporting node's Raft term.
     pub term: u64,
     /// The log time of the reporting node's applied state.
@@ -44,9 +44,9 @@ pub struct ClusterStatus {
 #[derive(Debug, Clone)]
 pub struct NodeState {
     /// The node number.
-    pub id: u64,
+    pub id: NodeNumber,
     /// The Raft id, which changes when the node rejoins with a new data directory.
-    pub raft_id: u64,
+    pub raft_id: RaftId,
     pub is_voter: bool,
     /// The client address. Empty if the node did not respond and the address is unknown.
     pub address: String,
@@ -170,7 +170,7 @@ fn even_voter_count_advice(members: &[NodeState]) -> Option<String> {
 
 /// Returns the reason why the cluster is not accepting commands, if any.
 pub(crate) fn describe_problem(
-    leader: Option<u64>,
+    leader: Option<NodeNumber>,
     membership_state: &MembershipState,
     members: &[NodeState],
 ) -> Option<String> {
@@ -186,7 +186,7 @@ pub(crate) fn describe_problem(
 /// Describes the unreachable voters if the remaining ones are not a majority.
 pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
     let nodes: Vec<&NodeState> = members.iter().filter(|member| member.is_voter).collect();
-    let mut unreachable: Vec<u64> = nodes.iter().filter(|node| !node.is_up).map(|node| node.id).collect();
+    let mut unreachable: Vec<NodeNumber> = nodes.iter().filter(|node| !node.is_up).map(|node| node.id).collect();
     // Members are ordered by Raft id, which puts rejoined nodes last.
     unreachable.sort_unstable();
     (!unreachable.is_empty() && 2 * unreachable.len() >= nodes.len()).then(|| {
@@ -199,7 +199,7 @@ pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
 /// Returns one row per node. A node that is joining with a new data directory has two members, of which the running one
 /// is kept.
 pub(crate) fn dedup_by_node(members: Vec<NodeState>) -> Vec<NodeState> {
-    let mut nodes: BTreeMap<u64, NodeState> = BTreeMap::new();
+    let mut nodes: BTreeMap<NodeNumber, NodeState> = BTreeMap::new();
     for member in members {
         let rank = |state: &NodeState| (state.is_up, state.is_voter);
         if nodes.get(&member.id).is_none_or(|known| rank(known) < rank(&member)) {
@@ -213,7 +213,7 @@ pub(crate) fn dedup_by_node(members: Vec<NodeState>) -> Vec<NodeState> {
 pub(crate) async fn query_members(
     transport: &Transport,
     own: NodeState,
-    members: Vec<(u64, Member)>,
+    members: Vec<(RaftId, Member)>,
 ) -> Vec<NodeState> {
     // A joining node is not in the old memberships that it replays.
     let unlisted = members.iter().all(|(id, _)| *id != own.raft_id).then(|| own.clone());
@@ -231,10 +231,10 @@ pub(crate) async fn query_members(
     states
 }
 
-async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeState {
+async fn query_member(transport: &Transport, id: RaftId, member: Member) -> NodeState {
     // A node with the same Raft id but a different data directory is not this member.
     let is_from_member =
-        |response: &pb::IdentifyResponse| response.node_id == id && response.incarnation == member.incarnation;
+        |response: &pb::IdentifyResponse| response.node_id == id.0 && response.incarnation == member.incarnation;
     let peer_address = transport.address_book.address(id, &member);
     let response = transport.identify(&peer_address).await.ok().filter(is_from_member);
     if response.is_none() {
@@ -242,7 +242,7 @@ async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeSta
     }
     match response {
         Some(response) => NodeState {
-            id: node_number(id),
+            id: id.number(),
             raft_id: id,
             is_voter: false,
             role: role_from_pb(response.role()),
@@ -261,7 +261,7 @@ async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeSta
             secrets: response.secrets,
         },
         None => NodeState {
-            id: node_number(id),
+            id: id.number(),
             raft_id: id,
             is_voter: false,
             address: member.client_address,
@@ -286,7 +286,7 @@ async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeSta
 pub(crate) fn test_node(id: u64, is_up: bool) -> NodeState {
     NodeState {
         id,
-        raft_id: id,
+        raft_id: RaftId(id),
         is_voter: true,
         address: String::new(),
         peer_address: String::new(),
@@ -323,7 +323,8 @@ mod tests {
         let half = with_hint("no majority: 2 of 4 nodes are reachable (unreachable: 3, 4)");
         assert_eq!(problem(None, &[true, true, false, false]), half);
         assert_eq!(problem(None, &[true, true, false]), "no leader has been elected yet");
-        let rejoined = [test_node(1, true), test_node(3, false), NodeState { raft_id: 70, ..test_node(2, false) }];
+        let rejoined =
+            [test_node(1, true), test_node(3, false), NodeState { raft_id: RaftId(70), ..test_node(2, false) }];
         assert_eq!(
             describe_quorum_loss(&rejoined).unwrap(),
             "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)"
@@ -365,9 +366,9 @@ mod tests {
 
     #[test]
     fn rejoining_node_is_listed_once() {
-        let new = NodeState { raft_id: 70, is_voter: false, applied: 81, ..test_node(3, true) };
+        let new = NodeState { raft_id: RaftId(70), is_voter: false, applied: 81, ..test_node(3, true) };
         let rows = dedup_by_node(vec![test_node(1, true), test_node(3, false), new]);
         let summary: Vec<_> = rows.iter().map(|row| (row.id, row.raft_id, row.catch_up_percent(100))).collect();
-        assert_eq!(summary, [(1, 1, None), (3, 70, Some(81))]);
+        assert_eq!(summary, [(1, RaftId(1), None), (3, RaftId(70), Some(81))]);
     }
 }

@@ -18,8 +18,8 @@ use tokio::time::{Instant, Sleep};
 use super::submit::NextStep;
 use super::{Node, SubmitOutcome};
 use crate::leader::queue::{ProposalResult, Reply, ResultChannel, ResultSender};
-use crate::types::SubmitError;
 use crate::types::clock::{deadline_after, time_until};
+use crate::types::{RaftId, SubmitError};
 
 /// The maximum number of results that are received in one batch.
 const RESULT_BATCH_MAX: usize = 1_024;
@@ -33,7 +33,7 @@ pub type Completion<T> = (T, Result<SubmitOutcome, SubmitError>);
 /// If this is dropped, the operations may still take effect, but their results are lost.
 pub struct Submissions<T> {
     node: Node,
-    leader: watch::Receiver<Option<u64>>,
+    leader: watch::Receiver<Option<RaftId>>,
     in_flight: SendWindow<T>,
     channel: Arc<ResultChannel>,
     results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
@@ -49,7 +49,7 @@ struct SentCommand<T> {
     tag: T,
     command: Bytes,
     deadline: Instant,
-    leader: u64,
+    leader: RaftId,
 }
 
 impl Node {
@@ -223,8 +223,12 @@ mod tests {
 
     #[test]
     fn window_returns_each_command_only_once() {
-        let sent =
-            |tag| SentCommand { tag, command: Bytes::new(), deadline: deadline_after(Duration::ZERO), leader: 1 };
+        let sent = |tag| SentCommand {
+            tag,
+            command: Bytes::new(),
+            deadline: deadline_after(Duration::ZERO),
+            leader: RaftId(1),
+        };
         let mut window = SendWindow::default();
         let sequences = ['a', 'b', 'c', 'd'].map(|tag| window.push(sent(tag)));
         assert_eq!(window.take(sequences[1]).map(|sent| sent.tag), Some('b'));

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{Node, RETRY_INTERVAL, RaftInstance, SubmitOutcome};
 use crate::leader::queue::{COMMAND_BYTES_MAX, PENDING_MAX, Proposal, ProposalResult, Reply};
 use crate::types::clock::{deadline_after, time_until};
-use crate::types::{Member, ReadError, SubmitError};
+use crate::types::{Member, RaftId, ReadError, SubmitError};
 
 /// The action to take after receiving a command's result.
 pub(super) enum NextStep {
@@ -252,12 +252,12 @@ impl RaftInstance {
     }
 
     /// Sends a command to `leader`. Returns false if openraft no longer considers that node the leader.
-    pub(super) fn send(&self, leader: u64, command: &Bytes, reply: impl FnOnce() -> Reply) -> bool {
+    pub(super) fn send(&self, leader: RaftId, command: &Bytes, reply: impl FnOnce() -> Reply) -> bool {
         if leader == *self.raft.node_id() {
             self.proposer.propose(Proposal { command: command.clone(), reply: reply() });
             return true;
         }
-        let forward = |target: u64, member: &Member| {
+        let forward = |target: RaftId, member: &Member| {
             (target == leader).then(|| self.forwarder.forward(target, member, command.clone(), reply()))
         };
         self.leadership.with_current_leader(forward).flatten().is_some()
@@ -265,9 +265,9 @@ impl RaftInstance {
 
     async fn wait_for_leader(
         &self,
-        known: &mut watch::Receiver<Option<u64>>,
+        known: &mut watch::Receiver<Option<RaftId>>,
         deadline: Instant,
-    ) -> Result<u64, SubmitError> {
+    ) -> Result<RaftId, SubmitError> {
         if let Some(reason) = self.joining_reason() {
             return Err(SubmitError::NotReady { reason });
         }

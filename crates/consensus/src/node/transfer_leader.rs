@@ -8,7 +8,7 @@ use super::{Node, RaftInstance};
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
 use crate::node::status::{NodeState, dedup_by_node};
 use crate::transport::ConnectionPurpose;
-use crate::types::{Member, RaftId, ReadError, format_nodes, node_number};
+use crate::types::{Member, NodeNumber, RaftId, ReadError, format_nodes};
 
 /// The maximum number of entries by which the successor may lag. Writes are paused while it catches up.
 const LAG_ENTRIES_MAX: u64 = 1_000;
@@ -17,9 +17,9 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderChange {
     /// The current leader.
-    pub leader: u64,
+    pub leader: NodeNumber,
     /// The previous leader, which may be the same node.
-    pub previous: u64,
+    pub previous: NodeNumber,
 }
 
 /// An error from transferring leadership.
@@ -29,24 +29,24 @@ pub enum TransferLeaderError {
     #[error("the cluster has no node {node}; its members are {}", format_nodes(.members))]
     UnknownNode {
         /// The requested node number.
-        node: u64,
+        node: NodeNumber,
         /// The node numbers of all members.
-        members: Vec<u64>,
+        members: Vec<NodeNumber>,
     },
     /// There is no other member.
     #[error("the cluster has no other node that could become the leader")]
     SingleNode,
     /// The target node did not respond.
     #[error("node {node} is unreachable, so it cannot become the leader")]
-    Unreachable { node: u64 },
+    Unreachable { node: NodeNumber },
     #[error("node {node} is not a voter, so it cannot become the leader")]
-    NotVoter { node: u64 },
+    NotVoter { node: NodeNumber },
     /// The target node lags too far behind the leader.
     #[error(
         "node {node} is {behind} entries behind the leader (maximum: {LAG_ENTRIES_MAX}): wait until it has caught up"
     )]
     Lagging {
-        node: u64,
+        node: NodeNumber,
         /// The lag, in entries.
         behind: u64,
     },
@@ -55,21 +55,21 @@ pub enum TransferLeaderError {
         "node {leader} is the leader, but its build cannot transfer leadership on request: stop it to trigger a \
          transfer"
     )]
-    Unsupported { leader: u64 },
+    Unsupported { leader: NodeNumber },
     /// The node did not become the leader in time.
     #[error("node {node} did not take over in time; {}", describe_leader(*.leader))]
     Failed {
         /// The target node.
-        node: u64,
+        node: NodeNumber,
         /// The current leader, if known.
-        leader: Option<u64>,
+        leader: Option<NodeNumber>,
     },
     /// No leader could be confirmed.
     #[error(transparent)]
     Read(#[from] ReadError),
 }
 
-fn describe_leader(leader: Option<u64>) -> String {
+fn describe_leader(leader: Option<NodeNumber>) -> String {
     leader.map_or_else(
         || "there is currently no known leader".to_owned(),
         |leader| format!("node {leader} is the leader"),
@@ -77,7 +77,11 @@ fn describe_leader(leader: Option<u64>) -> String {
 }
 
 /// Chooses the next leader: `requested`, or by default the follower with the highest applied index.
-fn choose_successor(requested: Option<u64>, leader: u64, members: &[NodeState]) -> Result<u64, TransferLeaderError> {
+fn choose_successor(
+    requested: Option<NodeNumber>,
+    leader: NodeNumber,
+    members: &[NodeState],
+) -> Result<NodeNumber, TransferLeaderError> {
     if requested == Some(leader) {
         return Ok(leader);
     }
@@ -107,7 +111,7 @@ impl Node {
     /// the transfer, so clients see only a short delay.
     pub async fn transfer_leader(
         &self,
-        to: Option<u64>,
+        to: Option<NodeNumber>,
         deadline: Instant,
     ) -> Result<LeaderChange, TransferLeaderError> {
         // The barrier confirms that the known leader is still the leader.
@@ -116,7 +120,7 @@ impl Node {
         let Some((leader_id, member)) = instance.leadership.current_leader() else {
             return Err(instance.no_leader_read_error().into());
         };
-        let previous = node_number(leader_id);
+        let previous = leader_id.number();
         let members = dedup_by_node(instance.query_members().await);
         let node = choose_successor(to, previous, &members)?;
         let successor = members.iter().find(|member| member.id == node).map(|member| member.raft_id);
@@ -125,7 +129,7 @@ impl Node {
         };
         let result = tokio::time::timeout_at(deadline, instance.request_transfer(leader_id, &member, successor)).await;
         let leader =
-            result.unwrap_or(Ok(None))?.or_else(|| *instance.leadership.known_leader().borrow()).map(node_number);
+            result.unwrap_or(Ok(None))?.or_else(|| *instance.leadership.known_leader().borrow()).map(RaftId::number);
         if leader == Some(node) {
             tracing::info!(leader, before = previous, "transferred leadership on request");
             return Ok(LeaderChange { leader: node, previous });
@@ -148,10 +152,10 @@ impl RaftInstance {
         let Ok(mut client) = self.transport.member_client(leader, member, ConnectionPurpose::Control) else {
             return Ok(None);
         };
-        let request = self.transport.request(leader, member, pb::HandOverRequest { to });
-        let leader = node_number(leader);
+        let request = self.transport.request(leader, member, pb::HandOverRequest { to: to.0 });
+        let leader = leader.number();
         match client.hand_over(request).await {
-            Ok(response) => Ok(response.into_inner().leader),
+            Ok(response) => Ok(response.into_inner().leader.map(RaftId)),
             Err(status) if status.code() == Code::Unimplemented => Err(TransferLeaderError::Unsupported { leader }),
             Err(status) => {
                 tracing::warn!(leader, %status, "the leadership transfer request to the leader failed");
@@ -188,7 +192,10 @@ mod tests {
     async fn leader_keeps_serving_if_successor_does_not_catch_up() {
         let dir = tempfile::tempdir().unwrap();
         let (node, _) = testing::start(dir.path()).await;
-        assert_eq!(transfer_leadership(&node.instance.leadership, Some(2), TransferInitiator::Operator).await, Some(1));
+        assert_eq!(
+            transfer_leadership(&node.instance.leadership, Some(RaftId(2)), TransferInitiator::Operator).await,
+            Some(RaftId(1))
+        );
         let cancel = CancelAcquire { request: RequestId { client: 7, counter: 5 }, attempt: 1, unless_renewed: false };
         let outcome = node.submit(Operation::CancelAcquire(cancel), deadline_after(TEST_TIMEOUT)).await;
         assert_eq!(outcome, Ok(Outcome::Cancelled(CancelOutcome::NotFound)));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use openraft::async_runtime::WatchReceiver as _;
 
 use crate::raft::Raft;
-use crate::types::{Member, RaftId, StoredMembership, node_number};
+use crate::types::{Member, NodeNumber, RaftId, StoredMembership};
 
 pub(crate) fn latest(raft: &Raft) -> Arc<StoredMembership> {
     Arc::clone(&raft.server_metrics().borrow_watched().membership_config)
@@ -17,8 +17,8 @@ pub(crate) fn members(raft: &Raft) -> Vec<(RaftId, Member)> {
     latest(raft).nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
 
-pub(crate) fn voter_node_numbers(raft: &Raft) -> BTreeSet<u64> {
-    latest(raft).voter_ids().map(node_number).collect()
+pub(crate) fn voter_node_numbers(raft: &Raft) -> BTreeSet<NodeNumber> {
+    latest(raft).voter_ids().map(RaftId::number).collect()
 }
 
 /// Returns all voters and learners except this node.

@@ -8,6 +8,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::types::NodeNumber;
+
 /// The memory status of this node and of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryStatus {
@@ -26,12 +28,12 @@ impl MemoryStatus {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    pub(crate) fn out_of_memory_voter(&self) -> u64 {
+    pub(crate) fn out_of_memory_voter(&self) -> NodeNumber {
         self.out_of_memory_voter.load(Ordering::Relaxed)
     }
 
     /// Stores the value that the leader reported, or that this node determined as the leader.
-    pub(crate) fn set_out_of_memory_voter(&self, node_number: u64) {
+    pub(crate) fn set_out_of_memory_voter(&self, node_number: NodeNumber) {
         self.out_of_memory_voter.store(node_number, Ordering::Relaxed);
     }
 }

@@ -46,7 +46,7 @@ use crate::raft::memory::MemoryStatus;
 use crate::raft::peer_stats::{PeerStats, PeerStatsMap};
 use crate::transport::{Client, ConnectionPurpose, HEARTBEATS_HEADER, Transport, convert};
 use crate::types::runtime::spawn_blocking;
-use crate::types::{Member, TypeConfig, Vote, node_number};
+use crate::types::{Member, RaftId, TypeConfig, Vote};
 
 /// The timeout for an outstanding append. It is extended while the peer still responds to heartbeats, because a busy
 /// follower's disk is slower than a heartbeat.
@@ -100,7 +100,7 @@ impl Network {
         })
     }
 
-    pub(crate) fn link(self: &Arc<Self>, target: u64, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
+    pub(crate) fn link(self: &Arc<Self>, target: RaftId, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
         let (network, transport) = (Arc::clone(self), Arc::clone(&self.transport));
         PeerLink {
             network,
@@ -117,15 +117,15 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
     type Network = PeerLink;
 
-    async fn new_client(&mut self, target: u64, node: &Member) -> PeerLink {
+    async fn new_client(&mut self, target: RaftId, node: &Member) -> PeerLink {
         self.link(target, node, ConnectionPurpose::Append)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> PeerLink {
+    async fn new_heartbeat_client(&mut self, target: RaftId, node: &Member) -> PeerLink {
         self.link(target, node, ConnectionPurpose::Control)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &Member) -> PeerLink {
+    async fn new_snapshot_client(&mut self, target: RaftId, node: &Member) -> PeerLink {
         self.link(target, node, ConnectionPurpose::Snapshot)
     }
 }
@@ -134,7 +134,7 @@ impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
 pub(crate) struct PeerLink {
     pub(super) network: Arc<Network>,
     transport: Arc<Transport>,
-    target: u64,
+    target: RaftId,
     member: Member,
     purpose: ConnectionPurpose,
     backoff: OpenBackoff,
@@ -205,7 +205,7 @@ impl PeerLink {
             Ok(Err(status)) => Err(self.handle_rpc_error(&status)),
             Err(_) => {
                 self.drop_connection();
-                Err(network_error(format!("node {} did not open an append stream in time", node_number(self.target))))
+                Err(network_error(format!("node {} did not open an append stream in time", self.target.number())))
             }
         }
     }
@@ -275,10 +275,7 @@ impl PeerLink {
             Ok(Err(status)) => Err(self.handle_rpc_error(&status)),
             Err(_) => {
                 self.drop_connection();
-                Err(network_error(format!(
-                    "node {} did not respond to a vote request in time",
-                    node_number(self.target)
-                )))
+                Err(network_error(format!("node {} did not respond to a vote request in time", self.target.number())))
             }
         }
     }
@@ -327,10 +324,8 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
                     if response_count >= RESPONSES_BEFORE_ABORT_MIN
                         && transfers.needs_snapshot(this.target, matching.index)
                     {
-                        let text = format!(
-                            "node {} cannot keep up with the log: it needs a snapshot",
-                            node_number(this.target)
-                        );
+                        let text =
+                            format!("node {} cannot keep up with the log: it needs a snapshot", this.target.number());
                         result = Err(network_error(text));
                     }
                 }
@@ -368,7 +363,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         let mut client = self.client().map_err(|status| unreachable_error(&status))?;
         let message = pb::TransferLeaderRequest {
             from: Some(convert::vote_to_pb(*request.from_leader())),
-            to: *request.to_node_id(),
+            to: request.to_node_id().0,
             last: request.last_log_id().copied().map(convert::log_id_to_pb),
             automatic: !self.network.is_manual_transfer.load(Ordering::Acquire),
         };
@@ -376,10 +371,9 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         match tokio::time::timeout(self.vote_timeout(&option), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
             Ok(Err(status)) => Err(unreachable_error(&status)),
-            Err(_) => Err(network_error(format!(
-                "leadership transfer request to node {} timed out",
-                node_number(self.target)
-            ))),
+            Err(_) => {
+                Err(network_error(format!("leadership transfer request to node {} timed out", self.target.number())))
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::types::histogram::{Histogram, HistogramSnapshot, now};
-use crate::types::{RaftId, node_number};
+use crate::types::{NodeNumber, RaftId};
 
 #[derive(Debug)]
 pub(crate) struct PeerStats {
@@ -76,10 +76,10 @@ impl PeerStatsMap {
 
     /// Returns the latency distributions by node number. A node's earlier data directories are included, so that the
     /// counters never decrease.
-    pub(crate) fn latency_by_node(&self) -> BTreeMap<u64, HistogramSnapshot> {
-        let mut nodes: BTreeMap<u64, HistogramSnapshot> = BTreeMap::new();
+    pub(crate) fn latency_by_node(&self) -> BTreeMap<NodeNumber, HistogramSnapshot> {
+        let mut nodes: BTreeMap<NodeNumber, HistogramSnapshot> = BTreeMap::new();
         for (id, peer) in self.peers() {
-            nodes.entry(node_number(id)).or_default().merge(&peer.latency_distribution());
+            nodes.entry(id.number()).or_default().merge(&peer.latency_distribution());
         }
         nodes
     }
@@ -88,12 +88,11 @@ impl PeerStatsMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::joined_id;
 
     #[test]
     fn latency_is_merged_across_raft_ids_of_same_node() {
         let stats = PeerStatsMap::default();
-        for id in [3, joined_id(3, 1 << 40), 2] {
+        for id in [RaftId(3), RaftId::joined(3, 1 << 40), RaftId(2)] {
             stats.for_peer(id).latency.record(Duration::from_millis(1));
         }
         let summary: Vec<_> =

@@ -12,6 +12,8 @@ use leasehold_state_machine::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::types::NodeNumber;
+
 const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
 const CHECKSUM_PREFIX: &str = "\n# Checksum ";
 /// The format version. Increment it for each new section, which an older build would not restore.
@@ -31,7 +33,7 @@ pub struct Backup {
     /// the lease was granted.
     pub longest_lease_ms: u64,
     /// The peer address of each member, by node number.
-    pub members: BTreeMap<u64, String>,
+    pub members: BTreeMap<NodeNumber, String>,
     /// Other addresses that the nodes have used, before or after those in `members`.
     pub other_addresses: Vec<String>,
     /// The cluster-wide limits.
@@ -134,7 +136,7 @@ impl Backup {
         state: &StateMachine,
         longest_lease_ms: u64,
         time: Duration,
-        members: BTreeMap<u64, String>,
+        members: BTreeMap<NodeNumber, String>,
         addresses: Vec<String>,
     ) -> Option<Self> {
         // During the grace period the cluster has no leases, but those of the replaced cluster may still be valid.

@@ -20,7 +20,7 @@ use crate::storage::format_level::LevelGuard;
 use crate::storage::log::LogStore;
 use crate::storage::{Storage, past_addresses};
 use crate::types::clock::Clock;
-use crate::types::{Entry, Term, entry_id, node_number, stored_membership};
+use crate::types::{Entry, Term, entry_id, stored_membership};
 
 /// The reason why a log could not be dumped completely.
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +136,7 @@ pub fn backup_from_data_dir(data_dir: &Path) -> Result<Backup, DumpError> {
     };
     let membership = stored_membership(state.membership())?;
     let membership = membership.membership();
-    let voters = membership.voter_ids().filter_map(|id| Some((node_number(id), membership.get_node(&id)?)));
+    let voters = membership.voter_ids().filter_map(|id| Some((id.number(), membership.get_node(&id)?)));
     let members = voters.map(|(node, member)| (node, member.peer_address.clone())).collect();
     let time = last_written.unwrap_or_else(|| Clock::system().unix());
     Backup::from_state(&state, state.longest_lease_ms(), time, members, past_addresses::read(data_dir).addresses)

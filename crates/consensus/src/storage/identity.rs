@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::storage::join_date::with_date;
 use crate::storage::remedy::{self, REPLACE_DATA_DIR};
-use crate::types::{StartError, joined_id, node_number};
+use crate::types::{NodeNumber, RaftId, StartError};
 
 const FILE: &str = "identity";
 const MAGIC: [u8; 8] = *b"LHIDENT\n";
@@ -40,7 +40,7 @@ pub fn belongs_to_cluster(path: &Path) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// The directory's Raft id, which encodes the node number. No other node may use this directory's vote and log.
-    pub(crate) node_id: u64,
+    pub(crate) node_id: RaftId,
     /// A random number that identifies the directory, and is recorded in the membership. A wiped directory gets a new
     /// one.
     pub(crate) incarnation: u64,
@@ -60,12 +60,13 @@ pub(crate) struct IdentityFile {
 
 impl IdentityFile {
     /// Reads the identity of a data directory, or creates one if the directory is new.
-    pub(crate) fn open(data_dir: &Path, node_id: u64) -> Result<Self, StartError> {
+    pub(crate) fn open(data_dir: &Path, node_id: NodeNumber) -> Result<Self, StartError> {
         let path = data_dir.join(FILE);
         let identity = match Self::read(data_dir, node_id)? {
             Some(identity) => identity,
             None => {
-                let identity = Identity { node_id, incarnation: random::rng().random(), cluster: None };
+                let identity =
+                    Identity { node_id: RaftId(node_id), incarnation: random::rng().random(), cluster: None };
                 let io = |error: io::Error| StartError::Data(format!("{}: {error}", path.display()));
                 failpoint!("identity::create::before").map_err(io)?;
                 write(&path, &identity).map_err(|error| StartError::Data(format!("{}: {error}", path.display())))?;
@@ -78,7 +79,7 @@ impl IdentityFile {
     }
 
     /// Reads and validates the identity of a data directory. Returns `None` if the directory is new.
-    pub(crate) fn read(data_dir: &Path, node_id: u64) -> Result<Option<Identity>, StartError> {
+    pub(crate) fn read(data_dir: &Path, node_id: NodeNumber) -> Result<Option<Identity>, StartError> {
         let path = data_dir.join(FILE);
         let data_error = |text: String| StartError::Data(text);
         let found = files::read_record(&path, MAGIC, VERSION)
@@ -95,8 +96,8 @@ impl IdentityFile {
         };
         let identity: Identity = codec::decode(&payload)
             .map_err(|error| data_error(format!("{}: {error}. {REPLACE_DATA_DIR}", path.display())))?;
-        let owner = node_number(identity.node_id);
-        if owner != node_id && identity.node_id != node_id {
+        let owner = identity.node_id.number();
+        if owner != node_id && identity.node_id.0 != node_id {
             return Err(StartError::Identity(format!(
                 "data directory {} belongs to node {owner}, not to node {node_id}. Give node {node_id} its own \
                  directory, or start node {owner} on this one",
@@ -107,8 +108,8 @@ impl IdentityFile {
     }
 
     /// Creates an identity without a file or a cluster, which is enough to call `Identify` on other nodes.
-    pub(crate) fn detached(node_id: u64) -> Self {
-        let current = Mutex::new(Identity { node_id, incarnation: 0, cluster: None });
+    pub(crate) fn detached(node_id: NodeNumber) -> Self {
+        let current = Mutex::new(Identity { node_id: RaftId(node_id), incarnation: 0, cluster: None });
         Self {
             path: PathBuf::new(),
             current,
@@ -158,7 +159,7 @@ impl IdentityFile {
     pub(crate) fn assign_joined_id(&self, now: Duration) -> Result<(), RecordError> {
         let mut current = self.current.lock();
         if current.cluster.is_none() {
-            let node_id = joined_id(node_number(current.node_id), current.incarnation);
+            let node_id = RaftId::joined(current.node_id.number(), current.incarnation);
             let updated = Identity { node_id, incarnation: with_date(current.incarnation, now), ..*current };
             let io = |source| RecordError::Io { path: self.path.clone(), source };
             failpoint!("identity::rename::before").map_err(io)?;

@@ -28,7 +28,7 @@ pub(crate) fn date_of(incarnation: u64, now: Duration) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::joined_id;
+    use crate::types::RaftId;
 
     #[test]
     fn incarnation_encodes_join_date() {
@@ -36,7 +36,7 @@ mod tests {
         let random = 0xfedc_ba98_7654_3210;
         let incarnation = with_date(random, at);
         assert_eq!(date_of(incarnation, at).as_deref(), Some("2027-01-15"));
-        assert_eq!(joined_id(3, incarnation), joined_id(3, random), "its id stays the same");
+        assert_eq!(RaftId::joined(3, incarnation), RaftId::joined(3, random), "its id stays the same");
     }
 
     #[test]

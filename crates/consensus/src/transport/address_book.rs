@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::storage::past_addresses::PastAddresses;
 use crate::transport::Transport;
-use crate::types::{Member, RaftId, node_number};
+use crate::types::{Member, NodeNumber, RaftId};
 
 /// Bounds of the backoff between searches for a peer.
 const SEARCH_BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ pub(crate) struct AddressBook {
     /// This node's peer address.
     pub(crate) own_address: String,
     /// The peer addresses in this node's configuration, by node number.
-    configured: BTreeMap<u64, String>,
+    configured: BTreeMap<NodeNumber, String>,
     peers: Mutex<BTreeMap<RaftId, PeerAddresses>>,
     past_addresses: PastAddresses,
     /// The address of this node's Redis listener, or empty if there is none.
@@ -53,7 +53,11 @@ struct PeerAddresses {
 
 impl AddressBook {
     /// Creates an address book. `past_addresses` lists addresses that nodes are known to have used.
-    pub(crate) fn new(own_address: String, configured: BTreeMap<u64, String>, past_addresses: Vec<String>) -> Self {
+    pub(crate) fn new(
+        own_address: String,
+        configured: BTreeMap<NodeNumber, String>,
+        past_addresses: Vec<String>,
+    ) -> Self {
         let past_addresses = PastAddresses::new(past_addresses);
         configured.values().chain([&own_address]).for_each(|address| past_addresses.record(address));
         Self {
@@ -78,11 +82,11 @@ impl AddressBook {
     }
 
     /// Returns the configured node numbers, including this node's.
-    pub(crate) fn configured(&self) -> Vec<u64> {
+    pub(crate) fn configured(&self) -> Vec<NodeNumber> {
         self.configured.keys().copied().collect()
     }
 
-    pub(crate) fn configured_addresses(&self) -> &BTreeMap<u64, String> {
+    pub(crate) fn configured_addresses(&self) -> &BTreeMap<NodeNumber, String> {
         &self.configured
     }
 
@@ -114,7 +118,7 @@ impl AddressBook {
     }
 
     /// Records that a member of an existing cluster expects this node to have data.
-    pub(crate) fn record_contacting_member(&self, node: u64, address: &str) {
+    pub(crate) fn record_contacting_member(&self, node: NodeNumber, address: &str) {
         *self.contacting_member.lock() = Some(format!("{node}={address}"));
     }
 
@@ -173,7 +177,7 @@ impl AddressBook {
         let mut known = self.peers.lock();
         let known = known.entry(id).or_default();
         if known.verified_address.as_ref().is_some_and(|before| *before != address) {
-            tracing::info!(node = node_number(id), address, "peer address changed");
+            tracing::info!(node = id.number(), address, "peer address changed");
             self.address_changes.send_modify(|count| *count += 1);
         }
         (known.verified_address, known.client_address) = (Some(address), Some(client_address));
@@ -189,7 +193,7 @@ impl AddressBook {
                 .map(|known| (known.verified_address.clone(), known.advertised_address.clone()))
                 .unwrap_or_default()
         };
-        let listed = self.configured.get(&node_number(id)).cloned();
+        let listed = self.configured.get(&id.number()).cloned();
         let mut addresses: Vec<String> = Vec::new();
         for address in
             [verified_address, listed, advertised_address, Some(member.peer_address.clone())].into_iter().flatten()
@@ -227,10 +231,10 @@ impl AddressBook {
         let known = known.entry(id).or_default();
         if known.unreachable_reason != unreachable_reason {
             match &unreachable_reason {
-                Some(why) => tracing::warn!(node = node_number(id), why, "peer unreachable"),
+                Some(why) => tracing::warn!(node = id.number(), why, "peer unreachable"),
                 None => {
                     tracing::info!(
-                        node = node_number(id),
+                        node = id.number(),
                         address = known.verified_address.as_deref(),
                         "peer reachable again"
                     );
@@ -245,7 +249,7 @@ impl AddressBook {
     pub(crate) fn unreachable_reasons(&self, is_removed: impl Fn(RaftId) -> bool) -> Vec<String> {
         let known = self.peers.lock();
         let why = |(id, known): (&RaftId, &PeerAddresses)| {
-            Some(format!("node {} at {}", node_number(*id), known.unreachable_reason.as_ref()?))
+            Some(format!("node {} at {}", id.number(), known.unreachable_reason.as_ref()?))
         };
         known.iter().filter(|(id, _)| !is_removed(**id)).filter_map(why).collect()
     }
@@ -286,12 +290,12 @@ mod tests {
     fn candidates_order_verified_address_first_and_membership_last() {
         let book = AddressBook::new("here:1".to_owned(), BTreeMap::from([(3, "listed:1".to_owned())]), Vec::new());
         let member = Member { peer_address: "recorded:1".to_owned(), ..Member::default() };
-        let joined = crate::types::joined_id(3, 1 << 40);
+        let joined = crate::types::RaftId::joined(3, 1 << 40);
         assert_eq!(book.address(joined, &member), "listed:1", "the settings name the node, whatever its folder");
-        assert_eq!(book.address(4, &member), "recorded:1");
-        book.record_advertised(4, Some("said:1"));
+        assert_eq!(book.address(RaftId(4), &member), "recorded:1");
+        book.record_advertised(RaftId(4), Some("said:1"));
         book.record_advertised(joined, Some("said:1"));
-        assert_eq!((book.address(4, &member), book.verified_address(4)), ("said:1".to_owned(), None));
+        assert_eq!((book.address(RaftId(4), &member), book.verified_address(RaftId(4))), ("said:1".to_owned(), None));
         assert_eq!(book.candidates(joined, &member), ["listed:1", "said:1", "recorded:1"]);
         assert!(book.is_suspect(joined));
         book.record_verified(joined, "said:1".to_owned(), "clients:1".to_owned());

@@ -19,9 +19,9 @@ use crate::storage::identity::IdentityFile;
 use crate::transport::address_book::AddressBook;
 use crate::transport::links::Links;
 use crate::transport::peer_clocks::PeerClocks;
-use crate::types::Member;
 use crate::types::clock::Clock;
 use crate::types::timing::{ROUND_TRIP_MAX, Timing};
+use crate::types::{Member, RaftId};
 
 /// Maximum size of a peer message. It exceeds the largest batch of entries.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 32 << 20;
@@ -60,7 +60,7 @@ pub(crate) enum ConnectionPurpose {
 /// The sender or recipient of a peer message: a Raft id and the incarnation of its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PeerId {
-    pub(crate) node: u64,
+    pub(crate) node: RaftId,
     pub(crate) incarnation: u64,
 }
 
@@ -72,7 +72,7 @@ impl PeerId {
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (node, incarnation) = text.split_once('-')?;
-        Some(Self { node: node.parse().ok()?, incarnation: u64::from_str_radix(incarnation, 16).ok()? })
+        Some(Self { node: RaftId(node.parse().ok()?), incarnation: u64::from_str_radix(incarnation, 16).ok()? })
     }
 }
 
@@ -117,7 +117,12 @@ impl Transport {
     }
 
     /// Returns a client for the member's most likely address.
-    pub(crate) fn member_client(&self, id: u64, member: &Member, purpose: ConnectionPurpose) -> Result<Client, Status> {
+    pub(crate) fn member_client(
+        &self,
+        id: RaftId,
+        member: &Member,
+        purpose: ConnectionPurpose,
+    ) -> Result<Client, Status> {
         self.client(&self.address_book.address(id, member), purpose)
     }
 
@@ -162,17 +167,17 @@ impl Transport {
     }
 
     /// Returns whether the node at `address` has the member's Raft id and incarnation.
-    pub(crate) async fn is_member_at(&self, address: &str, id: u64, member: &Member) -> bool {
+    pub(crate) async fn is_member_at(&self, address: &str, id: RaftId, member: &Member) -> bool {
         self.verify_member_at(address, id, member).await.is_ok()
     }
 
     /// Like `is_member_at`, but returns the member's client address, or the reason for the failure.
-    pub(super) async fn verify_member_at(&self, address: &str, id: u64, member: &Member) -> Result<String, String> {
+    pub(super) async fn verify_member_at(&self, address: &str, id: RaftId, member: &Member) -> Result<String, String> {
         let response = self.identify(address).await.map_err(|status| match status.source() {
             Some(cause) => net::root_cause(cause),
             None => status.message().to_owned(),
         })?;
-        if response.node_id == id && response.incarnation == member.incarnation {
+        if response.node_id == id.0 && response.incarnation == member.incarnation {
             return Ok(response.address);
         }
         self.drop_connections_to(address);
@@ -194,7 +199,7 @@ impl Transport {
     }
 
     /// Builds a request with headers that identify the cluster, the sender and the recipient.
-    pub(crate) fn request<T>(&self, target: u64, member: &Member, message: T) -> Request<T> {
+    pub(crate) fn request<T>(&self, target: RaftId, member: &Member, message: T) -> Request<T> {
         let mut request = self.with_sender(message);
         let to = PeerId { node: target, incarnation: member.incarnation };
         request.metadata_mut().insert(TO_HEADER, to.to_header());

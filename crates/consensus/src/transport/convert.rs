@@ -6,7 +6,7 @@ use leasehold_state_machine::codec;
 use openraft::entry::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteResponse};
 
-use crate::types::{BatchBytes, Entry, LeaderId, LogId, Role, Term, TypeConfig, Vote, decode_membership};
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Role, Term, TypeConfig, Vote, decode_membership};
 
 /// A peer message with a missing or invalid field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -35,12 +35,12 @@ pub(crate) fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, MalformedMess
 }
 
 fn leader_to_pb(id: LeaderId) -> pb::LeaderId {
-    pb::LeaderId { term: id.term.0, node: id.node_id }
+    pb::LeaderId { term: id.term.0, node: id.node_id.0 }
 }
 
 fn leader_from_pb(id: Option<pb::LeaderId>) -> Result<LeaderId, MalformedMessage> {
     let id = id.ok_or_else(|| missing("leader"))?;
-    Ok(LeaderId { term: Term(id.term), node_id: id.node })
+    Ok(LeaderId { term: Term(id.term), node_id: RaftId(id.node) })
 }
 
 fn entry_to_pb(entry: Entry) -> pb::Entry {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_proto::peer as pb;
 use parking_lot::Mutex;
 
-use crate::types::{RaftId, node_number};
+use crate::types::{NodeNumber, RaftId};
 
 /// The round trip to a peer is the median of this many samples.
 const SAMPLES: usize = 5;
@@ -20,7 +20,7 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Measurements {
     /// The round trip to each reachable member, by node number.
-    pub round_trips: BTreeMap<u64, Duration>,
+    pub round_trips: BTreeMap<NodeNumber, Duration>,
     /// This node's wall clock minus the median of the voters' wall clocks, or `None` if no other voter reports its
     /// clock.
     pub clock_skew_ms: Option<i64>,
@@ -135,7 +135,7 @@ impl Links {
         let links = self.0.lock();
         let reachable = links.iter().filter(|(_, link)| link.report.is_some());
         Measurements {
-            round_trips: reachable.filter_map(|(id, link)| Some((node_number(*id), link.round_trip()?))).collect(),
+            round_trips: reachable.filter_map(|(id, link)| Some((id.number(), link.round_trip()?))).collect(),
             clock_skew_ms: clock_skew_ms(links.values().filter_map(|link| link.report?.clock_offset_ms).collect()),
         }
     }
@@ -184,26 +184,29 @@ mod tests {
     #[test]
     fn two_slow_samples_do_not_change_the_round_trip() {
         let links = Links::default();
-        links.set_peers(&[2]);
+        links.set_peers(&[RaftId(2)]);
         let after = [1, 1, 1, 300, 300, 300].map(|sample| {
-            links.add_sample(2, ms(sample));
+            links.add_sample(RaftId(2), ms(sample));
             links.longest_round_trip()
         });
         assert_eq!(after, [1, 1, 1, 1, 1, 300].map(ms));
-        assert!(!links.is_outlier(2, ms(400)) && links.is_outlier(2, ms(900)));
+        assert!(!links.is_outlier(RaftId(2), ms(400)) && links.is_outlier(RaftId(2), ms(900)));
     }
 
     #[test]
     fn one_failed_probe_restarts_the_wait_for_leadership() {
         let links = Links::default();
-        links.set_peers(&[2]);
+        links.set_peers(&[RaftId(2)]);
         let healthy = ProbeReport { clock_offset_ms: None, leader_priority: 7, can_lead: true };
         for interruption in [None, Some(ProbeReport { can_lead: false, ..healthy })] {
-            links.set_report(2, interruption, ms(0));
+            links.set_report(RaftId(2), interruption, ms(0));
             assert_eq!(links.leader_candidates(ms(10)), []);
-            links.set_report(2, Some(healthy), ms(1));
-            links.set_report(2, Some(healthy), ms(2));
-            assert_eq!((links.leader_candidates(ms(0)), links.leader_candidates(ms(1))), (vec![], vec![(7, 2)]));
+            links.set_report(RaftId(2), Some(healthy), ms(1));
+            links.set_report(RaftId(2), Some(healthy), ms(2));
+            assert_eq!(
+                (links.leader_candidates(ms(0)), links.leader_candidates(ms(1))),
+                (vec![], vec![(7, RaftId(2))])
+            );
         }
     }
 }

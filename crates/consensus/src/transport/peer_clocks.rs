@@ -18,7 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::types::clock::{Clock, EARLIEST_VALID_TIME};
-use crate::types::{RaftId, node_number};
+use crate::types::{NodeNumber, RaftId};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Maximum lead of a credible clock over the next-latest one. A smaller value would reject the correct clock if the
@@ -50,7 +50,7 @@ pub(crate) struct PeerClocks {
 #[derive(Debug, Default)]
 struct ClockReadings {
     /// By node number, so that a machine counts once even if its data directory was replaced.
-    peers: BTreeMap<u64, ClockReading>,
+    peers: BTreeMap<NodeNumber, ClockReading>,
     /// The previous reading of this node's own clock, to detect a step.
     own: Option<ClockReading>,
     /// Whether the current disagreement of two clocks has been logged.
@@ -74,21 +74,21 @@ impl PeerClocks {
     }
 
     /// Records the clock in a response that has just arrived. Older builds report 0.
-    pub(crate) fn record(&self, node: RaftId, unix_ms: u64) {
+    pub(crate) fn record(&self, id: RaftId, unix_ms: u64) {
         if unix_ms == 0 {
             return;
         }
         let (mut readings, own) = self.lock();
         let reading = ClockReading { unix: Duration::from_millis(unix_ms), ..own };
-        if reading.is_ahead_of(readings.peers.remove(&node_number(node)).unwrap_or(own)) {
+        if reading.is_ahead_of(readings.peers.remove(&id.number()).unwrap_or(own)) {
             self.invalidate(&mut readings);
         }
-        readings.peers.insert(node_number(node), reading);
+        readings.peers.insert(id.number(), reading);
         self.updated.notify_waiters();
     }
 
     /// Records that no new readings are expected from the matching node numbers.
-    pub(crate) fn mark_unreachable(&self, matches: impl Fn(u64) -> bool) {
+    pub(crate) fn mark_unreachable(&self, matches: impl Fn(NodeNumber) -> bool) {
         let mut readings = self.readings.lock();
         readings.peers.iter_mut().filter(|(node, _)| matches(**node)).for_each(|(_, peer)| peer.is_reachable = false);
         self.updated.notify_waiters();
@@ -176,7 +176,7 @@ impl PeerClocks {
 
 impl ClockReadings {
     /// Returns the peers with usable readings, and their clocks extrapolated to the time of `own`.
-    fn valid(&self, own: ClockReading) -> impl Iterator<Item = (u64, Duration)> {
+    fn valid(&self, own: ClockReading) -> impl Iterator<Item = (NodeNumber, Duration)> {
         let is_usable =
             move |peer: &ClockReading| peer.is_valid && own.received_at <= peer.received_at + READING_AGE_MAX;
         self.peers
@@ -328,12 +328,12 @@ mod tests {
             [2, 3, 2, 3]
                 .into_iter()
                 .zip(days.into_iter().cycle())
-                .for_each(|(node, day)| fixture.record_reading(node, day));
+                .for_each(|(node, day)| fixture.record_reading(RaftId(node), day));
             fixture
         }
 
-        fn record_reading(&self, node: RaftId, day: u32) {
-            self.peers.record(node, u64::try_from(time(day).as_millis()).unwrap());
+        fn record_reading(&self, id: RaftId, day: u32) {
+            self.peers.record(id, u64::try_from(time(day).as_millis()).unwrap());
         }
 
         /// Returns `None` if `wait_for_readings` would block.
@@ -350,7 +350,7 @@ mod tests {
         assert_eq!(fixture.estimated_day(), Some(1_000));
         assert!(!fixture.peers.readings.lock().is_reported);
         *fixture.time.0.lock() = (DAY, time(1_001));
-        fixture.record_reading(2, 1_026);
+        fixture.record_reading(RaftId(2), 1_026);
         assert_eq!(fixture.estimated_day(), Some(1_026));
         assert!(fixture.peers.readings.lock().is_reported);
     }
@@ -358,7 +358,7 @@ mod tests {
     #[tokio::test]
     async fn readings_from_before_a_suspension_do_not_outvote_a_correct_clock() {
         let uncorrected = ClockFixture::new([1_000, 1_000]);
-        uncorrected.record_reading(2, 1_002);
+        uncorrected.record_reading(RaftId(2), 1_002);
         assert_eq!(uncorrected.estimated_day(), None, "node 3 may still respond");
         uncorrected.peers.mark_unreachable(|node| node == 3);
         assert_eq!(uncorrected.estimated_day(), Some(1_002));
@@ -366,14 +366,14 @@ mod tests {
         let corrected = ClockFixture::new([1_000, 1_000]);
         corrected.time.0.lock().1 = time(1_002);
         assert_eq!(corrected.estimated_day(), None);
-        corrected.record_reading(2, 1_002);
+        corrected.record_reading(RaftId(2), 1_002);
         assert_eq!(corrected.estimated_day(), Some(1_002), "two clocks that agree need no third");
     }
 
     #[tokio::test]
     async fn replaced_data_directory_does_not_count_twice() {
         let fixture = ClockFixture::new([1_025, 1_000]);
-        fixture.record_reading(crate::types::joined_id(2, 1 << 40), 1_025);
+        fixture.record_reading(RaftId::joined(2, 1 << 40), 1_025);
         assert_eq!(fixture.estimated_day(), Some(1_000));
     }
 }

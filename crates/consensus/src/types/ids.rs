@@ -4,7 +4,17 @@
 //! a flag bit (2^52), 42 bits of its incarnation, and the node number. Such an id needs no coordination, encodes the
 //! node number, and is exactly representable as a JSON number.
 
-use crate::types::RaftId;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The number that the operator gives a node. It stays the same when the node's data directory is replaced.
+pub type NodeNumber = u64;
+
+/// Identifies one data directory in the Raft membership, and is never reused for another.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RaftId(pub u64);
 
 /// The highest node number that can join an existing cluster.
 pub(crate) const NODE_NUMBER_MAX: u64 = (1 << NODE_NUMBER_BITS) - 1;
@@ -14,33 +24,56 @@ const NODE_NUMBER_BITS: u32 = 10;
 /// How many of the incarnation's 64 bits fit between the node number and bit 52.
 const INCARNATION_BITS: u32 = 42;
 
-/// Returns the Raft id of a data directory that joins an existing cluster under this node number.
-pub(crate) fn joined_id(number: u64, incarnation: u64) -> RaftId {
-    assert!((1..=NODE_NUMBER_MAX).contains(&number), "node {number} has no room in an id");
-    JOINED_FLAG | (incarnation >> (u64::BITS - INCARNATION_BITS)) << NODE_NUMBER_BITS | number
+impl RaftId {
+    /// Returns the Raft id of a data directory that joins an existing cluster under this node number.
+    pub(crate) fn joined(number: NodeNumber, incarnation: u64) -> Self {
+        assert!((1..=NODE_NUMBER_MAX).contains(&number), "node number {number} does not fit in a Raft id");
+        Self(JOINED_FLAG | (incarnation >> (u64::BITS - INCARNATION_BITS)) << NODE_NUMBER_BITS | number)
+    }
+
+    /// Returns whether this id belongs to a node that joined after the bootstrap.
+    pub(crate) fn is_joined(self) -> bool {
+        (JOINED_FLAG..2 * JOINED_FLAG).contains(&self.0)
+    }
+
+    /// Returns whether this is the id that a data directory with this incarnation gets when it joins.
+    pub(crate) fn matches_incarnation(self, incarnation: u64) -> bool {
+        self.is_joined() && self.number() > 0 && self == Self::joined(self.number(), incarnation)
+    }
+
+    pub(crate) fn number(self) -> NodeNumber {
+        if self.is_joined() { self.0 & NODE_NUMBER_MAX } else { self.0 }
+    }
 }
 
-/// Returns whether `id` belongs to a node that joined after the bootstrap.
-pub(crate) fn is_joined_id(id: RaftId) -> bool {
-    (JOINED_FLAG..2 * JOINED_FLAG).contains(&id)
+impl fmt::Display for RaftId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
-/// Returns whether `id` is the id that a data directory with this incarnation gets when it joins.
-pub(crate) fn matches_incarnation(id: RaftId, incarnation: u64) -> bool {
-    is_joined_id(id) && node_number(id) > 0 && id == joined_id(node_number(id), incarnation)
+/// openraft's messages include ids in this form.
+impl fmt::Debug for RaftId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
-pub(crate) fn node_number(id: RaftId) -> u64 {
-    if is_joined_id(id) { id & NODE_NUMBER_MAX } else { id }
+/// Required by openraft's storage test suite.
+#[cfg(test)]
+impl From<u64> for RaftId {
+    fn from(id: u64) -> Self {
+        Self(id)
+    }
 }
 
 /// Formats node numbers as "2, 3".
-pub(crate) fn format_numbers<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
+pub(crate) fn format_numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeNumber>) -> String {
     nodes.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Formats node numbers as "node 2, node 3".
-pub(crate) fn format_nodes(nodes: &[u64]) -> String {
+pub(crate) fn format_nodes(nodes: &[NodeNumber]) -> String {
     nodes.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -52,18 +85,18 @@ mod tests {
     fn joined_id_encodes_node_number_and_fits_json_number() {
         for number in [1, 3, NODE_NUMBER_MAX] {
             for incarnation in [0, 1 << 22, 0x1234_5678_9abc_def0, u64::MAX] {
-                let id = joined_id(number, incarnation);
-                assert!(is_joined_id(id) && node_number(id) == number && id < 1 << 53, "{id}");
-                assert!(matches_incarnation(id, incarnation) && !matches_incarnation(id, incarnation ^ 1 << 40));
+                let id = RaftId::joined(number, incarnation);
+                assert!(id.is_joined() && id.number() == number && id.0 < 1 << 53, "{id}");
+                assert!(id.matches_incarnation(incarnation) && !id.matches_incarnation(incarnation ^ 1 << 40));
             }
-            assert_eq!((node_number(number), is_joined_id(number)), (number, false));
-            assert!(!matches_incarnation(number, 0) && !matches_incarnation(JOINED_FLAG, 0));
+            assert_eq!((RaftId(number).number(), RaftId(number).is_joined()), (number, false));
+            assert!(!RaftId(number).matches_incarnation(0) && !RaftId(JOINED_FLAG).matches_incarnation(0));
         }
     }
 
     #[test]
     fn different_incarnations_get_different_ids() {
-        assert_ne!(joined_id(3, 1 << 22), joined_id(3, 2 << 22));
-        assert_ne!(joined_id(3, 1 << 22), 3);
+        assert_ne!(RaftId::joined(3, 1 << 22), RaftId::joined(3, 2 << 22));
+        assert_ne!(RaftId::joined(3, 1 << 22), RaftId(3));
     }
 }

@@ -12,6 +12,6 @@ pub(crate) mod term;
 pub(crate) mod timing;
 
 pub use errors::*;
-pub(crate) use ids::*;
+pub use ids::*;
 pub use raft_types::*;
 pub(crate) use term::Term;

@@ -10,11 +10,9 @@ use openraft::entry::EntryPayload;
 use openraft::raft::responder::Responder;
 use serde::{Deserialize, Serialize};
 
-use crate::types::Term;
 use crate::types::runtime::Runtime;
+use crate::types::{RaftId, Term};
 
-/// Identifies one data directory, and is never reused for another. See `types::ids`.
-pub(crate) type RaftId = u64;
 /// Identifies a leader by its term and Raft id, like `LeaderStamp`. Comparing the two shows whether an entry was
 /// stamped by the leader that wrote it.
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<Term, RaftId>;
@@ -109,11 +107,11 @@ impl openraft::RaftTypeConfig for TypeConfig {
 }
 
 pub(crate) fn leader_stamp(leader: LeaderId) -> LeaderStamp {
-    LeaderStamp { term: leader.term.0, node: leader.node_id }
+    LeaderStamp { term: leader.term.0, node: leader.node_id.0 }
 }
 
 pub(crate) fn leader_id(stamp: LeaderStamp) -> LeaderId {
-    LeaderId { term: Term(stamp.term), node_id: stamp.node }
+    LeaderId { term: Term(stamp.term), node_id: RaftId(stamp.node) }
 }
 
 pub(crate) fn entry_id(id: LogId) -> EntryId {
@@ -159,7 +157,8 @@ mod tests {
 
     fn decode_error(configs: Vec<BTreeSet<RaftId>>) -> String {
         // Encode directly to bypass openraft's validation, as bytes from a log or a peer do.
-        let bytes = codec::encode(&UncheckedMembership { configs, nodes: BTreeMap::from([(1, Member::default())]) });
+        let bytes =
+            codec::encode(&UncheckedMembership { configs, nodes: BTreeMap::from([(RaftId(1), Member::default())]) });
         decode_membership(&bytes).unwrap_err().to_string()
     }
 
@@ -174,18 +173,25 @@ mod tests {
     #[test]
     fn membership_without_voters_is_rejected() {
         assert!(decode_error(Vec::new()).contains("without voters"));
-        assert!(decode_error(vec![BTreeSet::from([1]), BTreeSet::new()]).contains("without voters"));
+        assert!(decode_error(vec![BTreeSet::from([RaftId(1)]), BTreeSet::new()]).contains("without voters"));
     }
 
     #[test]
     fn voter_missing_from_members_is_rejected() {
-        assert!(decode_error(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])]).contains("voter 2"));
+        assert!(
+            decode_error(vec![BTreeSet::from([RaftId(1)]), BTreeSet::from([RaftId(1), RaftId(2)])]).contains("voter 2")
+        );
     }
 
     #[test]
     fn valid_membership_round_trips() {
-        let nodes = BTreeMap::from([(1, Member::default()), (2, Member::default()), (3, Member::default())]);
-        let membership = Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2])], nodes).unwrap();
+        let nodes = BTreeMap::from([
+            (RaftId(1), Member::default()),
+            (RaftId(2), Member::default()),
+            (RaftId(3), Member::default()),
+        ]);
+        let membership =
+            Membership::new(vec![BTreeSet::from([RaftId(1), RaftId(2)]), BTreeSet::from([RaftId(2)])], nodes).unwrap();
         assert_eq!(decode_membership(&codec::encode(&membership)), Ok(membership));
     }
 

@@ -95,7 +95,7 @@ async fn diverged_node_stops_and_cannot_restart() {
             }
         };
         tokio::time::timeout(TIMEOUT, again).await.expect("it compares itself with the other one");
-        let other = node.divergence_stats().members[&(3 - id)];
+        let other = node.divergence_stats().members[&leasehold_consensus::RaftId(3 - id)];
         assert!(other.agreed_index.is_some() && other.mismatch_index.is_none(), "{other:?}");
     }
     // The diverged node's log can still be dumped.

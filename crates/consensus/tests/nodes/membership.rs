@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 /// Returns the number and Raft id of each node, as reported by node `via`.
 async fn member_ids(cluster: &Cluster, via: u64) -> Vec<(u64, u64)> {
     let status = cluster.running[&via].status().await;
-    status.nodes.iter().map(|node| (node.id, node.raft_id)).collect()
+    status.nodes.iter().map(|node| (node.id, node.raft_id.0)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

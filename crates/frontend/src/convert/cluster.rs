@@ -47,7 +47,7 @@ fn node_status(node: NodeState, highest_applied: u64) -> v1::NodeStatus {
         agreed_at: agreement.agreed_index,
         differs_at: agreement.mismatch_index,
         version: node.version,
-        member_id: node.raft_id,
+        member_id: node.raft_id.0,
         catching_up,
         encryption: node.encryption,
         secrets: node.secrets,

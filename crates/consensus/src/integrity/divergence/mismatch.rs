@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::verdict::{Verdict, evaluate};
 use crate::storage::remedy::REPLACE_DATA_DIR;
-use crate::types::node_number;
+use crate::types::RaftId;
 
 /// How many rounds to wait for the voters whose hashes would resolve a mismatch.
 const UNDECIDED_ROUNDS_MAX: u32 = 2;
@@ -20,7 +20,7 @@ pub(crate) struct Mismatch {
     /// The first log index at which the hashes differ.
     index: u64,
     /// The hashes at `index` by node, including this node's.
-    first_hashes: BTreeMap<u64, u128>,
+    first_hashes: BTreeMap<RaftId, u128>,
     rounds: u32,
 }
 
@@ -35,7 +35,8 @@ pub(crate) enum MismatchAction {
 }
 
 impl Mismatch {
-    pub(crate) fn new(index: u64, first_hashes: BTreeMap<u64, u128>) -> Self {
+    pub(crate) fn new(index: u64, first_hashes: BTreeMap<RaftId, u128>) -> Self {
+        assert!(first_hashes.values().min() < first_hashes.values().max(), "a mismatch needs two different hashes");
         Self { index, first_hashes, rounds: 0 }
     }
 
@@ -47,9 +48,9 @@ impl Mismatch {
     /// hash reported for that index in an earlier round still counts, even if its node has since stopped.
     pub(crate) fn decide(
         &mut self,
-        own: u64,
-        voters: &BTreeSet<u64>,
-        reported: &BTreeMap<u64, Hashes>,
+        own: RaftId,
+        voters: &BTreeSet<RaftId>,
+        reported: &BTreeMap<RaftId, Hashes>,
     ) -> MismatchAction {
         self.rounds += 1;
         self.first_hashes.extend(hashes_at(self.index, reported));
@@ -73,17 +74,17 @@ impl Mismatch {
 }
 
 /// Returns each node's hash at `index`.
-fn hashes_at(index: u64, reported: &BTreeMap<u64, Hashes>) -> BTreeMap<u64, u128> {
+pub(super) fn hashes_at(index: u64, reported: &BTreeMap<RaftId, Hashes>) -> BTreeMap<RaftId, u128> {
     reported.iter().filter_map(|(node, hashes)| Some((*node, *hashes.get(&index)?))).collect()
 }
 
-fn stop_message(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, verdict: &Verdict) -> String {
+fn stop_message(own: RaftId, index: u64, hashes: &BTreeMap<RaftId, u128>, verdict: &Verdict) -> String {
     let mut text = format!("node states have diverged: after log entry {index} the state hash is");
     for (position, (node, hash)) in hashes.iter().enumerate() {
         let comma = if position == 0 { "" } else { "," };
         let suffix = if *node == own { " (this node)" } else { "" };
         // Writing to a `String` cannot fail.
-        let _ = write!(text, "{comma} {hash:032x} on node {}{suffix}", node_number(*node));
+        let _ = write!(text, "{comma} {hash:032x} on node {}{suffix}", node.number());
     }
     text.push_str(match verdict {
         Verdict::OwnDiffers { .. } => ". A majority of the voters disagrees with this node, so this node is stopping",
@@ -101,23 +102,23 @@ fn stop_message(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, verdict: &Ve
 mod tests {
     use super::*;
 
-    fn hashes(pairs: &[(u64, u128)]) -> BTreeMap<u64, u128> {
-        pairs.iter().copied().collect()
+    fn hashes(pairs: &[(u64, u128)]) -> BTreeMap<RaftId, u128> {
+        pairs.iter().map(|(node, hash)| (RaftId(*node), *hash)).collect()
     }
 
-    fn voters() -> BTreeSet<u64> {
-        [1, 2, 3].into()
+    fn voters() -> BTreeSet<RaftId> {
+        [1, 2, 3].map(RaftId).into()
     }
 
     /// Builds the nodes' reports for a single log index.
-    fn reported(index: u64, pairs: &[(u64, u128)]) -> BTreeMap<u64, Hashes> {
-        pairs.iter().map(|(node, hash)| (*node, hashes(&[(index, *hash)]))).collect()
+    fn reported(index: u64, pairs: &[(u64, u128)]) -> BTreeMap<RaftId, Hashes> {
+        pairs.iter().map(|(node, hash)| (RaftId(*node), [(index, *hash)].into())).collect()
     }
 
     #[test]
     fn minority_node_stops_immediately_with_reason() {
         let mut mismatch = Mismatch::new(128, hashes(&[(2, 5), (3, 6)]));
-        let MismatchAction::Stop(message) = mismatch.decide(3, &voters(), &reported(128, &[(1, 5)])) else {
+        let MismatchAction::Stop(message) = mismatch.decide(RaftId(3), &voters(), &reported(128, &[(1, 5)])) else {
             panic!("{mismatch:?}")
         };
         for part in
@@ -126,19 +127,19 @@ mod tests {
             assert!(message.contains(part), "{part}: {message}");
         }
         let mut same = Mismatch::new(128, hashes(&[(2, 5), (3, 6)]));
-        assert_eq!(same.decide(2, &voters(), &reported(128, &[(1, 5)])), MismatchAction::Continue);
+        assert_eq!(same.decide(RaftId(2), &voters(), &reported(128, &[(1, 5)])), MismatchAction::Continue);
     }
 
     #[test]
     fn undecided_mismatch_waits_one_round_then_stops() {
         let mut resolved = Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
-        assert_eq!(resolved.decide(1, &voters(), &reported(64, &[(2, 6)])), MismatchAction::Wait);
-        assert_eq!(resolved.decide(1, &voters(), &reported(64, &[(3, 5)])), MismatchAction::Continue);
+        assert_eq!(resolved.decide(RaftId(1), &voters(), &reported(64, &[(2, 6)])), MismatchAction::Wait);
+        assert_eq!(resolved.decide(RaftId(1), &voters(), &reported(64, &[(3, 5)])), MismatchAction::Continue);
 
         let mut unresolved = Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
-        assert_eq!(unresolved.decide(1, &voters(), &reported(64, &[])), MismatchAction::Wait);
+        assert_eq!(unresolved.decide(RaftId(1), &voters(), &reported(64, &[])), MismatchAction::Wait);
         // The other node may have stopped in the meantime, which does not resolve the mismatch.
-        let MismatchAction::Stop(message) = unresolved.decide(1, &voters(), &reported(64, &[])) else {
+        let MismatchAction::Stop(message) = unresolved.decide(RaftId(1), &voters(), &reported(64, &[])) else {
             panic!("{unresolved:?}")
         };
         assert!(message.contains("No hash is confirmed"), "{message}");
@@ -148,11 +149,13 @@ mod tests {
     fn restarted_voter_breaks_tie_at_later_index() {
         let mut reports = reported(64, &[(1, 5), (2, 6)]);
         for (node, hash) in [(1, 50), (2, 60), (3, 60)] {
-            reports.entry(node).or_default().insert(128, hash);
+            reports.entry(RaftId(node)).or_default().insert(128, hash);
         }
         let mismatch = || Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
-        assert_eq!(mismatch().decide(2, &voters(), &reports), MismatchAction::Continue);
-        let MismatchAction::Stop(message) = mismatch().decide(1, &voters(), &reports) else { panic!("{reports:?}") };
+        assert_eq!(mismatch().decide(RaftId(2), &voters(), &reports), MismatchAction::Continue);
+        let MismatchAction::Stop(message) = mismatch().decide(RaftId(1), &voters(), &reports) else {
+            panic!("{reports:?}")
+        };
         assert!(message.contains("entry 128") && message.contains("on node 3"), "{message}");
     }
 
@@ -160,7 +163,7 @@ mod tests {
     fn all_nodes_stop_when_all_hashes_differ() {
         for own in 1..=3 {
             let mut mismatch = Mismatch::new(64, hashes(&[(1, 5), (2, 6), (3, 7)]));
-            assert!(matches!(mismatch.decide(own, &voters(), &reported(64, &[])), MismatchAction::Stop(_)));
+            assert!(matches!(mismatch.decide(RaftId(own), &voters(), &reported(64, &[])), MismatchAction::Stop(_)));
         }
     }
 }

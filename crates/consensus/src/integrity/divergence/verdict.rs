@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::types::RaftId;
+
 /// The result of comparing this node's state hashes with a peer's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct HashComparison {
@@ -34,11 +36,11 @@ pub(crate) enum Verdict {
     /// All reported hashes are equal.
     Agreed,
     /// A majority of the voters has this node's hash. The listed nodes have a different hash and must stop.
-    OthersDiffer(BTreeSet<u64>),
+    OthersDiffer(BTreeSet<RaftId>),
     /// A majority of the voters has a different hash, so this node must stop.
     OwnDiffers {
         /// The voters that have the majority hash.
-        majority: BTreeSet<u64>,
+        majority: BTreeSet<RaftId>,
     },
     /// No hash can reach a majority of the voters. There is no way to tell which node is correct, so all must stop.
     NoMajority,
@@ -48,7 +50,7 @@ pub(crate) enum Verdict {
 
 /// Evaluates the hashes at one log index. `hashes` includes this node's hash. A learner's hash affects only the verdict
 /// on that learner.
-pub(crate) fn evaluate(own: u64, voters: &BTreeSet<u64>, hashes: &BTreeMap<u64, u128>) -> Verdict {
+pub(crate) fn evaluate(own: RaftId, voters: &BTreeSet<RaftId>, hashes: &BTreeMap<RaftId, u128>) -> Verdict {
     let Some(own_hash) = hashes.get(&own) else { return Verdict::Undecided };
     if hashes.values().all(|hash| hash == own_hash) {
         return Verdict::Agreed;
@@ -64,7 +66,7 @@ pub(crate) fn evaluate(own: u64, voters: &BTreeSet<u64>, hashes: &BTreeMap<u64, 
     match best {
         // If a voter differs only from learners, the learners must stop.
         Some((hash, count)) if (count >= majority || undisputed) && hash == *own_hash => {
-            let correct: BTreeSet<u64> = nodes_with(hash).collect();
+            let correct: BTreeSet<RaftId> = nodes_with(hash).collect();
             Verdict::OthersDiffer(hashes.keys().filter(|node| !correct.contains(node)).copied().collect())
         }
         Some((hash, count)) if count >= majority => {
@@ -103,15 +105,16 @@ mod tests {
     }
 
     fn verdict_for(own: u64, voters: u64, hashes: &[(u64, u128)]) -> Verdict {
-        evaluate(own, &(1..=voters).collect(), &hash_map(hashes))
+        let hashes = hashes.iter().map(|(node, hash)| (RaftId(*node), *hash)).collect();
+        evaluate(RaftId(own), &(1..=voters).map(RaftId).collect(), &hashes)
     }
 
     #[test]
     fn minority_node_is_identified_as_diverged() {
         let hashes = [(1, 5), (2, 5), (3, 6)];
-        assert_eq!(verdict_for(3, 3, &hashes), Verdict::OwnDiffers { majority: [1, 2].into() });
+        assert_eq!(verdict_for(3, 3, &hashes), Verdict::OwnDiffers { majority: [1, 2].map(RaftId).into() });
         for own in [1, 2] {
-            assert_eq!(verdict_for(own, 3, &hashes), Verdict::OthersDiffer([3].into()));
+            assert_eq!(verdict_for(own, 3, &hashes), Verdict::OthersDiffer([3].map(RaftId).into()));
         }
         assert_eq!(verdict_for(1, 3, &[(1, 5), (2, 5), (3, 5)]), Verdict::Agreed);
     }
@@ -122,7 +125,7 @@ mod tests {
         assert_eq!(verdict_for(1, 5, &[(1, 5), (2, 6), (3, 6)]), Verdict::Undecided);
         assert_eq!(
             verdict_for(1, 5, &[(1, 5), (2, 6), (3, 6), (4, 6)]),
-            Verdict::OwnDiffers { majority: [2, 3, 4].into() }
+            Verdict::OwnDiffers { majority: [2, 3, 4].map(RaftId).into() }
         );
     }
 
@@ -137,10 +140,13 @@ mod tests {
 
     #[test]
     fn learner_can_diverge_but_does_not_count_toward_majority() {
-        assert_eq!(verdict_for(4, 3, &[(1, 5), (2, 5), (4, 6)]), Verdict::OwnDiffers { majority: [1, 2].into() });
-        assert_eq!(verdict_for(1, 3, &[(1, 5), (2, 5), (4, 6)]), Verdict::OthersDiffer([4].into()));
-        assert_eq!(verdict_for(1, 3, &[(1, 5), (4, 6), (5, 6)]), Verdict::OthersDiffer([4, 5].into()));
+        assert_eq!(
+            verdict_for(4, 3, &[(1, 5), (2, 5), (4, 6)]),
+            Verdict::OwnDiffers { majority: [1, 2].map(RaftId).into() }
+        );
+        assert_eq!(verdict_for(1, 3, &[(1, 5), (2, 5), (4, 6)]), Verdict::OthersDiffer([4].map(RaftId).into()));
+        assert_eq!(verdict_for(1, 3, &[(1, 5), (4, 6), (5, 6)]), Verdict::OthersDiffer([4, 5].map(RaftId).into()));
         assert_eq!(verdict_for(4, 3, &[(1, 5), (4, 6), (5, 6)]), Verdict::Undecided);
-        assert_eq!(verdict_for(1, 1, &[(1, 5), (4, 6), (5, 6)]), Verdict::OthersDiffer([4, 5].into()));
+        assert_eq!(verdict_for(1, 1, &[(1, 5), (4, 6), (5, 6)]), Verdict::OthersDiffer([4, 5].map(RaftId).into()));
     }
 }

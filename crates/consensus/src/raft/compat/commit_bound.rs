@@ -42,10 +42,10 @@ mod tests {
     use openraft::entry::{EntryPayload, RaftEntry as _};
 
     use super::*;
-    use crate::types::{Entry, Term, Vote};
+    use crate::types::{Entry, RaftId, Term, Vote};
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId { leader_id: LeaderId { term: Term(term), node_id: 1 }, index }
+        LogId { leader_id: LeaderId { term: Term(term), node_id: RaftId(1) }, index }
     }
 
     /// Returns the commit index that openraft receives from the leader of term 5, which has committed entry 14. This

@@ -24,7 +24,7 @@ use crate::raft::Raft;
 use crate::raft::network::{Network, PeerLink};
 use crate::transport::ConnectionPurpose;
 use crate::types::runtime::spawn;
-use crate::types::{Member, TypeConfig, Vote};
+use crate::types::{Member, RaftId, TypeConfig, Vote};
 
 /// The delay before retrying a peer that was unreachable.
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
@@ -47,7 +47,7 @@ pub(super) struct VoteCheck {
 pub(crate) struct QuorumChecker {
     raft: Raft,
     network: Arc<Network>,
-    peers: Mutex<BTreeMap<u64, PeerQueue>>,
+    peers: Mutex<BTreeMap<RaftId, PeerQueue>>,
 }
 
 impl QuorumChecker {
@@ -73,11 +73,11 @@ impl QuorumChecker {
             let members: Vec<_> = others.filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect();
             (membership.get_joint_config().clone(), members)
         };
-        let is_quorum = |following: &BTreeSet<u64>| {
+        let is_quorum = |following: &BTreeSet<RaftId>| {
             configs.iter().all(|config| 2 * config.intersection(following).count() > config.len())
         };
         let mut following = BTreeSet::from([own]);
-        let check = |(id, member): &(u64, Member)| {
+        let check = |(id, member): &(RaftId, Member)| {
             let id = *id;
             self.check_peer(id, member, vote).map(move |is_following| (id, is_following))
         };
@@ -92,7 +92,7 @@ impl QuorumChecker {
         true
     }
 
-    fn check_peer(&self, id: u64, member: &Member, vote: Vote) -> impl Future<Output = bool> + Send + use<> {
+    fn check_peer(&self, id: RaftId, member: &Member, vote: Vote) -> impl Future<Output = bool> + Send + use<> {
         let (reply, response) = oneshot::channel();
         let mut peers = self.peers.lock();
         if peers.get(&id).is_none_or(|peer| peer.member != *member) {

@@ -26,7 +26,7 @@ use crate::transport::address_book::AddressBook;
 use crate::types::clock::Clock;
 use crate::types::runtime::spawn;
 use crate::types::timing::Timing;
-use crate::types::{LeaderId, LogId, Term, TypeConfig, Vote};
+use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
 struct LinkFixture {
     node: Node,
@@ -50,7 +50,8 @@ async fn node_and_link() -> LinkFixture {
         published.urgent_commit.clone(),
         Duration::from_millis(100),
     );
-    let (link, heartbeats) = (network.new_client(1, &member).await, network.new_heartbeat_client(1, &member).await);
+    let (link, heartbeats) =
+        (network.new_client(RaftId(1), &member).await, network.new_heartbeat_client(RaftId(1), &member).await);
     LinkFixture { node, link, heartbeats, _dirs: dirs }
 }
 
@@ -59,7 +60,7 @@ const HIGH_TERM: u64 = u64::MAX / 2;
 
 /// Returns an empty append from the leader of a higher term.
 fn append_request() -> AppendEntriesRequest<TypeConfig> {
-    let leader_id = LeaderId { term: Term(HIGH_TERM), node_id: 2 };
+    let leader_id = LeaderId { term: Term(HIGH_TERM), node_id: RaftId(2) };
     let vote = Vote { leader_id, committed: true };
     AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() }
 }
@@ -114,10 +115,11 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
     let LinkFixture { node, heartbeats: mut link, _dirs, .. } = node_and_link().await;
     // The node campaigns if it receives nothing for a while, so each round uses a higher term.
     let heartbeat = |round: u64, prev_log_id| {
-        let vote = Vote { leader_id: LeaderId { term: Term(HIGH_TERM + 1_000 * round), node_id: 2 }, committed: true };
+        let vote =
+            Vote { leader_id: LeaderId { term: Term(HIGH_TERM + 1_000 * round), node_id: RaftId(2) }, committed: true };
         stream::once(ready(AppendEntriesRequest { vote, prev_log_id, ..append_request() }))
     };
-    let missing = Some(LogId { leader_id: LeaderId { term: Term(HIGH_TERM), node_id: 2 }, index: 1_000_000 });
+    let missing = Some(LogId { leader_id: LeaderId { term: Term(HIGH_TERM), node_id: RaftId(2) }, index: 1_000_000 });
     let mut abandoned_count = 0;
     for round in 1..=20 {
         let mut responses = link.stream_append(heartbeat(round, None), rpc_option()).await.unwrap();
@@ -184,7 +186,7 @@ async fn vote_check_succeeds_only_for_peers_current_vote() {
 
 /// Returns an append whose previous entry is not in the node's log.
 fn conflicting_request() -> AppendEntriesRequest<TypeConfig> {
-    let leader_id = LeaderId { term: Term(HIGH_TERM + 1_000), node_id: 2 };
+    let leader_id = LeaderId { term: Term(HIGH_TERM + 1_000), node_id: RaftId(2) };
     let prev_log_id = Some(LogId { leader_id, index: 1_000_000 });
     AppendEntriesRequest { vote: Vote { leader_id, committed: true }, prev_log_id, ..append_request() }
 }

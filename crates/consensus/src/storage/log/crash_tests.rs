@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use super::segments::WalLimits;
 use super::{FORMAT_FILE, LogStore, MARKER_FILE, MarkerStorage, Wal, open_marker, wal};
 use crate::storage::{Backend, Storage};
-use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
 /// Small enough that each run fills several segments and reads entries back from disk.
 const LIMITS: WalLimits = WalLimits { segment_bytes: 8 << 10, cached_entries: 5, unwritten_bytes_max: 1 << 20 };
@@ -107,7 +107,7 @@ impl CrashRun {
     }
 
     fn leader(&self) -> LeaderId {
-        LeaderId { term: Term(self.term), node_id: 1 + self.term % 3 }
+        LeaderId { term: Term(self.term), node_id: RaftId(1 + self.term % 3) }
     }
 
     async fn step(&mut self) {

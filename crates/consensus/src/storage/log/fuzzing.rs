@@ -16,7 +16,7 @@ use super::wal::WalState;
 use super::{FORMAT_FILE, FORMAT_MAGIC, FORMAT_VERSION, LogStore, MARKER_FILE, files};
 use crate::fuzzing::sample_entries;
 use crate::storage::Storage;
-use crate::types::{LeaderId, LogId, Term, TypeConfig, Vote};
+use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
 /// More entries than any fuzzed log can contain.
 const INDEX_MAX: u64 = 1 << 20;
@@ -60,7 +60,7 @@ pub(crate) fn run_records(data: &[u8]) -> bool {
 }
 
 pub(crate) fn record_seeds() -> Vec<Vec<u8>> {
-    let leader_id = LeaderId { term: Term(3), node_id: 1 };
+    let leader_id = LeaderId { term: Term(3), node_id: RaftId(1) };
     let id = StoredLogId::from(LogId { leader_id, index: 9 });
     let vote = StoredVote::from(Vote { leader_id, committed: true });
     let others =
@@ -87,7 +87,7 @@ pub(crate) fn run_markers(data: &[u8]) -> bool {
 }
 
 pub(crate) fn marker_seeds() -> Vec<Vec<u8>> {
-    let leader_id = LeaderId { term: Term(3), node_id: 1 };
+    let leader_id = LeaderId { term: Term(3), node_id: RaftId(1) };
     let last = Some(StoredLogId::from(LogId { leader_id, index: 9 }));
     let vote = Some(StoredVote::from(Vote { leader_id, committed: true }));
     let markers = [DurabilityMarker { last, vote }, DurabilityMarker { last, vote: None }, DurabilityMarker::default()];
@@ -140,7 +140,7 @@ pub(crate) fn file_seeds() -> Vec<Vec<u8>> {
     let dir = TempDir::new().expect("a temporary folder");
     let content = runtime().block_on(async {
         let mut log = LogStore::open(dir.path(), &Storage::files()).expect("a new log");
-        let leader_id = LeaderId { term: Term(3), node_id: 1 };
+        let leader_id = LeaderId { term: Term(3), node_id: RaftId(1) };
         log.save_vote(&Vote { leader_id, committed: true }).await.expect("a vote in it");
         let (done, flushed) = TypeConfig::oneshot();
         log.append(sample_entries(), IOFlushed::signal(done)).await.expect("entries in it");

@@ -7,7 +7,7 @@ use leasehold_state_machine::codec;
 use openraft::entry::EntryPayload;
 
 use super::format::{corruption_error, read_array};
-use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, Vote, decode_membership};
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Term, Vote, decode_membership};
 
 /// A log id, consisting of the leader's term, the leader's Raft id and the index. Ordered as in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,13 +38,13 @@ impl StoredLogId {
 
 impl From<LogId> for StoredLogId {
     fn from(id: LogId) -> Self {
-        Self { term: id.leader_id.term.0, node: id.leader_id.node_id, index: id.index }
+        Self { term: id.leader_id.term.0, node: id.leader_id.node_id.0, index: id.index }
     }
 }
 
 impl From<StoredLogId> for LogId {
     fn from(id: StoredLogId) -> Self {
-        Self { leader_id: LeaderId { term: Term(id.term), node_id: id.node }, index: id.index }
+        Self { leader_id: LeaderId { term: Term(id.term), node_id: RaftId(id.node) }, index: id.index }
     }
 }
 
@@ -58,13 +58,13 @@ pub struct StoredVote {
 
 impl From<Vote> for StoredVote {
     fn from(vote: Vote) -> Self {
-        Self { term: vote.leader_id.term.0, node: vote.leader_id.node_id, committed: vote.committed }
+        Self { term: vote.leader_id.term.0, node: vote.leader_id.node_id.0, committed: vote.committed }
     }
 }
 
 impl From<StoredVote> for Vote {
     fn from(vote: StoredVote) -> Self {
-        Self { leader_id: LeaderId { term: Term(vote.term), node_id: vote.node }, committed: vote.committed }
+        Self { leader_id: LeaderId { term: Term(vote.term), node_id: RaftId(vote.node) }, committed: vote.committed }
     }
 }
 

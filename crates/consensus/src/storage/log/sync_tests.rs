@@ -21,7 +21,7 @@ use super::{
     LogStore, MARKER_FILE, MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, open_marker,
 };
 use crate::storage::{Backend, Storage};
-use crate::types::{Entry, LeaderId, LogId, Term, TypeConfig, Vote};
+use crate::types::{Entry, LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
 /// Syncs that have been started but not completed.
 type PendingSyncs = Arc<Mutex<Vec<SyncCompletion>>>;
@@ -107,11 +107,14 @@ fn take_pending_sync(pending_syncs: &PendingSyncs) -> SyncCompletion {
 }
 
 fn entry(index: u64) -> Entry {
-    Entry { log_id: LogId { leader_id: LeaderId { term: Term(3), node_id: 1 }, index }, payload: EntryPayload::Blank }
+    Entry {
+        log_id: LogId { leader_id: LeaderId { term: Term(3), node_id: RaftId(1) }, index },
+        payload: EntryPayload::Blank,
+    }
 }
 
 fn vote(term: u64) -> Vote {
-    Vote { leader_id: LeaderId { term: Term(term), node_id: 2 }, committed: false }
+    Vote { leader_id: LeaderId { term: Term(term), node_id: RaftId(2) }, committed: false }
 }
 
 #[tokio::test]
@@ -175,7 +178,7 @@ async fn purge_to_earlier_term_lowers_marker_before_sync() {
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
     take_pending_sync(&pending_syncs).report(Ok(()));
     flushed.await.unwrap().unwrap();
-    let snapshot = LogId { leader_id: LeaderId { term: Term(2), node_id: 1 }, index: 5 };
+    let snapshot = LogId { leader_id: LeaderId { term: Term(2), node_id: RaftId(1) }, index: 5 };
     log.purge(snapshot).await.unwrap();
     let path = dir.path().join(MARKER_FILE);
     let marker = MarkerFile::open(open_marker(&path).unwrap(), &path).unwrap().get();

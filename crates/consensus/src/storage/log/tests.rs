@@ -17,9 +17,9 @@ use super::durability_marker::MarkerFile;
 use super::segments::WalLimits;
 use super::{LogStore, StoredLogId, WalState, check_against_marker, open_marker, to_stored, wal};
 use crate::storage::Storage;
-use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
-const LEADER: LeaderId = LeaderId { term: Term(3), node_id: 1 };
+const LEADER: LeaderId = LeaderId { term: Term(3), node_id: RaftId(1) };
 
 fn entry(index: u64) -> Entry {
     let payload = EntryPayload::Normal(BatchBytes(Bytes::from(vec![u8::try_from(index % 251).unwrap(); 200])));
@@ -88,7 +88,7 @@ async fn truncated_log_reopens() {
     let dir = filled_log_dir().await;
     let mut log = open(dir.path()).unwrap();
     log.truncate_after(Some(LogId { leader_id: LEADER, index: 49 })).await.unwrap();
-    log.save_vote(&Vote { leader_id: LeaderId { term: Term(4), node_id: 2 }, committed: false }).await.unwrap();
+    log.save_vote(&Vote { leader_id: LeaderId { term: Term(4), node_id: RaftId(2) }, committed: false }).await.unwrap();
     drop(log);
     let log = open(dir.path()).unwrap();
     assert_eq!(log.last().unwrap().index, 49);

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
-use tokio::sync::watch;
 
 use crate::apply::published::PublishedState;
 use crate::transport::{ConnectionPurpose, Transport};
@@ -30,7 +29,7 @@ pub(crate) async fn notify_replaced_clusters(published: Arc<PublishedState>, tra
         let state = published.state.read();
         (state.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(), state.replaced_clusters().to_vec())
     };
-    let lost: Vec<String> = replaced.iter().map(|lost| lost.cluster.to_string()).collect();
+    let lost = published.replaced_cluster_ids();
     while !lost.is_empty() {
         // A node of a lost cluster may also come back at an address that this cluster has used.
         let mut addresses: BTreeSet<String> = transport.address_book.past_addresses().into_iter().collect();
@@ -51,30 +50,4 @@ async fn send_retire(transport: &Transport, address: &str, lost: &[String], succ
         }
     }
     transport.drop_connection(address, ConnectionPurpose::Retire);
-}
-
-/// Returns the reason to stop if any response reports that cluster `own` has been replaced.
-pub(crate) fn find_replaced_reason<'a>(
-    own: &str,
-    responses: impl IntoIterator<Item = &'a pb::IdentifyResponse>,
-) -> Option<String> {
-    let successor = responses.into_iter().find(|response| response.replaced.iter().any(|lost| lost == own))?;
-    Some(replaced_message(own, successor.cluster_id.as_deref()?))
-}
-
-/// Sets the reason, which stops this node. Only the first reason is kept.
-pub(crate) fn set_replaced_reason(replaced_reason: &watch::Sender<Option<String>>, reason: String) {
-    replaced_reason.send_if_modified(|current| {
-        let is_new = current.is_none();
-        current.get_or_insert(reason);
-        is_new
-    });
-}
-
-/// Builds the message with which a node of a replaced cluster stops.
-pub(crate) fn replaced_message(lost: &str, successor: &str) -> String {
-    format!(
-        "this data directory belongs to cluster {lost}, which was replaced by cluster {successor}. Move the directory \
-         aside so that this node can join the new cluster, or keep the node stopped"
-    )
 }

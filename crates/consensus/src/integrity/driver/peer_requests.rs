@@ -1,0 +1,66 @@
+//! The checks that the peer service runs before it passes a request to openraft.
+
+use leasehold_proto::peer as pb;
+use leasehold_state_machine::EntryId;
+use openraft::raft::VoteRequest;
+use tonic::Status;
+
+use super::Integrity;
+use crate::integrity::log_conflict::{ConflictingEntry, LeaderReport};
+use crate::integrity::{Event, Query};
+use crate::raft::membership;
+use crate::transport::convert::{log_id_from_pb, vote_from_pb};
+use crate::types::{LeaderId, RaftId, TypeConfig, conflicts_with_applied, entry_id, log_id};
+
+impl Integrity {
+    pub(crate) fn check_vote(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
+        let (candidate, last_log_id) = (request.vote.leader_id, request.last_log_id);
+        self.handle(Event::VoteRequested { candidate, last_log_id }).map(drop)
+    }
+
+    pub(crate) async fn check_stream(&self, leader: RaftId) -> Result<(), Status> {
+        // If the leader's current log cannot be determined, the stream opens. Each message is still checked.
+        if self.handle(Event::StreamOpened { leader })? == Some(Query::Leader)
+            && let Some(report) = self.query_leader(leader).await
+        {
+            self.handle(Event::LeaderReported(report))?;
+        }
+        Ok(())
+    }
+
+    async fn query_leader(&self, leader: RaftId) -> Option<LeaderReport> {
+        let membership = membership::latest(&self.raft);
+        let address = self.transport.address_book.address(leader, membership.get_node(&leader)?);
+        let response = self.transport.identify(&address).await.ok().filter(|response| response.node_id == leader.0)?;
+        let last_writer = log_id_from_pb(response.last?).ok()?.leader_id;
+        let followers = response.followers.into_iter().map(RaftId).collect();
+        Some(LeaderReport { leader, last_writer, followers, voters: membership.voter_ids().collect() })
+    }
+
+    pub(crate) fn check_append(&self, message: &pb::AppendRequest) -> Result<(), Status> {
+        // A malformed message is rejected later, when it is converted for openraft.
+        let Ok(vote) = vote_from_pb(message.vote) else { return Ok(()) };
+        let ids = message.prev.into_iter().chain(message.entries.iter().filter_map(|entry| entry.id));
+        self.check_entries(vote.leader_id, ids.filter_map(|id| log_id_from_pb(id).ok()).map(entry_id))
+    }
+
+    /// Checks entries of the leader's log, in log order, against those that this node has applied.
+    pub(crate) fn check_entries(&self, leader: LeaderId, ids: impl IntoIterator<Item = EntryId>) -> Result<(), Status> {
+        // Almost all messages start after the last applied entry, and need no access to the state or the log.
+        let applied_index = *self.published.applied.borrow();
+        let conflict = ids.into_iter().take_while(|id| id.index <= applied_index).find(|id| {
+            let applied = self.published.state.read().applied();
+            // An error means that the log is unreadable, which openraft will detect.
+            applied.is_some_and(|applied| {
+                conflicts_with_applied(*id, applied) || self.log.conflicts_with(log_id(*id)).unwrap_or(false)
+            })
+        });
+        let conflict = conflict.map(|id| ConflictingEntry { index: id.index, own_vote: self.log.vote_and_last().0 });
+        self.handle(Event::EntriesReceived { leader, conflict }).map(drop)
+    }
+
+    pub(crate) fn handle_retire(&self, own_cluster: &str, request: &pb::RetireRequest) {
+        let (lost, successor) = (&*request.cluster_id, &*request.successor_id);
+        let _ = self.handle(Event::RetireRequested { own_cluster, lost, successor });
+    }
+}
