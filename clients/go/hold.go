@@ -382,10 +382,10 @@ func (h *hold) acquireSlots() {
 		m.addressCount = int(client.transport.addressCount.Load())
 	}
 	if m.requestCount == 0 {
-		m.mayStart = client.startSlots.acquire(h, &h.startTicket, h.startingLimit())
+		m.mayStart = client.startSlots.acquire(h, &h.startTicket, h.startSlotLimit())
 	}
 	switch {
-	case !h.node(m.node).uses(plainHTTP), m.state == stateWaiting && !m.mayQueue:
+	case !h.node(m.node).usesProtocol(plainHTTP), m.state == stateWaiting && !m.mayQueue:
 		client.longPollSlots.release(&h.longPollTicket, longPollsMax)
 		m.mayLongPoll = true
 	case m.state == stateWaiting:
@@ -403,15 +403,15 @@ func (h *hold) releaseSlots() {
 	if m.state == stateFailed && m.reason == "unreachable" {
 		h.client.startSlots.release(&h.startTicket, math.MaxInt) // admit all queued holds, or each batch would take another 10 s to fail
 	} else if m.state != stateWaiting || m.isQueued() {
-		h.client.startSlots.release(&h.startTicket, h.startingLimit())
+		h.client.startSlots.release(&h.startTicket, h.startSlotLimit())
 	}
 	if m.state != stateWaiting && (m.current == nil || m.current.wait == 0) {
 		h.client.longPollSlots.release(&h.longPollTicket, longPollsMax)
 	}
 }
 
-func (h *hold) startingLimit() int {
-	if h.node(h.machine.node).uses(webSocket) {
+func (h *hold) startSlotLimit() int {
+	if h.node(h.machine.node).usesProtocol(webSocket) {
 		return startingHoldsMax
 	}
 	return plainStartingHoldsMax

@@ -13,12 +13,12 @@ type message struct {
 	replies  []reply
 }
 
-// reply is the response to the call numbered n.
+// reply is the response to one call on a WebSocket.
 type reply struct {
-	n      int64
-	status int
-	body   response
-	call   *call // set by socket.dispatch; nil if the call was canceled
+	callNumber int64
+	status     int
+	body       response
+	call       *call // set by socket.dispatch; nil if the call was canceled
 }
 
 // appendCall appends r as one element of the JSON array that makes up a client message.
@@ -54,7 +54,7 @@ func (m *message) unmarshal(text []byte) error {
 	}
 	m.isLeader, m.replies = parsed.Leader, m.replies[:0]
 	for _, r := range parsed.Responses {
-		m.replies = append(m.replies, reply{n: r.N, status: r.Status, body: parseResponse(r.Body)})
+		m.replies = append(m.replies, reply{callNumber: r.N, status: r.Status, body: parseResponse(r.Body)})
 	}
 	return nil
 }
@@ -71,7 +71,7 @@ func (m *message) scan(text []byte) bool {
 		if len(m.replies) > 0 {
 			s.expect(`,`)
 		}
-		m.replies = append(m.replies, reply{n: s.readNumber(`{"n":`), status: int(s.readNumber(`,"status":`))})
+		m.replies = append(m.replies, reply{callNumber: s.readNumber(`{"n":`), status: int(s.readNumber(`,"status":`))})
 		s.expect(`,"body":`)
 		s.readBody(&m.replies[len(m.replies)-1].body)
 		s.expect(`}`)

@@ -64,7 +64,7 @@ type address struct {
 	demotedAt, replacedAt time.Time
 }
 
-func (n *node) uses(p protocol) bool { return protocol(n.protocol.Load()) == p }
+func (n *node) usesProtocol(p protocol) bool { return protocol(n.protocol.Load()) == p }
 
 // Unless noted otherwise, the methods below require transport.mu to be held.
 

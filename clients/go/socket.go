@@ -155,9 +155,9 @@ func (s *socket) dispatch(m *message) {
 	isHealthy := true
 	for i := range m.replies {
 		r := &m.replies[i]
-		r.call = s.calls[r.n]
-		delete(s.calls, r.n)
-		s.lastConfirmed = max(s.lastConfirmed, r.n)
+		r.call = s.calls[r.callNumber]
+		delete(s.calls, r.callNumber)
+		s.lastConfirmed = max(s.lastConfirmed, r.callNumber)
 		if r.call != nil && r.call.hasWaiter {
 			s.wokenCount++
 		}
@@ -217,8 +217,8 @@ func (s *socket) enterPhase(next phase, timeout time.Duration, onTimeout func())
 
 func (s *socket) enqueue(c *call) {
 	s.lastAssigned++
-	c.socket, c.n, c.responseCountAtSend = s, s.lastAssigned, s.responseCount
-	s.calls[c.n] = c
+	c.socket, c.callNumber, c.responseCountAtSend = s, s.lastAssigned, s.responseCount
+	s.calls[c.callNumber] = c
 	s.queue = append(s.queue, c)
 	s.hasRenewal = s.hasRenewal || c.token != 0
 }
@@ -229,7 +229,7 @@ func (s *socket) takeCalls() []*call {
 	for _, c := range s.calls {
 		calls = append(calls, c)
 	}
-	slices.SortFunc(calls, func(a, b *call) int { return cmp.Compare(a.n, b.n) })
+	slices.SortFunc(calls, func(a, b *call) int { return cmp.Compare(a.callNumber, b.callNumber) })
 	clear(s.calls)
 	s.queue = nil
 	return calls

@@ -56,7 +56,7 @@ type call struct {
 
 	address             *address
 	socket              *socket            // nil for a plain HTTP request
-	n                   int64              // call number on the socket
+	callNumber          int64              // unique per socket
 	abort               context.CancelFunc // cancels a plain HTTP request
 	responseCountAtSend uint64             // responseCount of the socket or address when the call was sent
 	failedDials         int
@@ -105,7 +105,7 @@ func (t *transport) cancel(c *call) {
 	c.isCancelled = true
 	switch {
 	case c.socket != nil:
-		delete(c.socket.calls, c.n)
+		delete(c.socket.calls, c.callNumber)
 		c.socket.checkIdle()
 	case c.abort != nil:
 		c.abort()

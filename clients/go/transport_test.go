@@ -192,7 +192,7 @@ func TestFailedUpgradeFallsBackAndIsRetried(t *testing.T) {
 			node.interceptUpgrade(upgrade)
 			locks := connect(t, node)
 			acquire(t, locks, "orders").Release()
-			if !locks.transport.nodes[0].uses(plainHTTP) {
+			if !locks.transport.nodes[0].usesProtocol(plainHTTP) {
 				t.Fatal("the client uses the WebSocket")
 			}
 
@@ -203,7 +203,7 @@ func TestFailedUpgradeFallsBackAndIsRetried(t *testing.T) {
 				a.socket.close()
 			}
 			locks.transport.mu.Unlock()
-			for ctx := testContext(t); !locks.transport.nodes[0].uses(webSocket); {
+			for ctx := testContext(t); !locks.transport.nodes[0].usesProtocol(webSocket); {
 				if err := locks.Do(ctx, "orders", func(context.Context) error { return nil }); err != nil {
 					t.Fatal(err)
 				}

@@ -110,7 +110,7 @@ func (s *socket) flush() {
 	b, taken, separator := s.buffer[:frameHeaderMax], 0, byte('[')
 	for ; taken < len(s.queue) && len(b) < batchBytesMax; taken++ {
 		if c := s.queue[taken]; !c.isCancelled {
-			b, separator, s.lastSent = appendCall(append(b, separator), c.n, c.request), ',', c.n
+			b, separator, s.lastSent = appendCall(append(b, separator), c.callNumber, c.request), ',', c.callNumber
 		}
 	}
 	rest := copy(s.queue, s.queue[taken:])

@@ -5,7 +5,7 @@ import type { Holder, Lock, Waiter } from "./api.js";
 /** The state of a lock, and the time at which it was fetched. */
 export interface LockSnapshot {
   lock: Lock;
-  at: number;
+  fetchedAt: number;
 }
 
 export interface Link extends LockSnapshot {
@@ -39,28 +39,28 @@ interface HolderHop {
  * Minimum age of the holds and waits that close a cycle. The graph combines responses fetched at different times, so newer ones may never
  * have coexisted.
  */
-const SETTLED_MS = 10_000;
+const CYCLE_AGE_MS_MIN = 10_000;
 /** Maximum number of waits indexed per owner name. Hundreds of workers may share one name. */
 const SAME_OWNER_MAX = 20;
 
 /** Identifies a lock across namespaces. */
 export const lockId = ({ namespace, name }: Pick<Lock, "namespace" | "name">) => `${namespace}\n${name}`;
 
-function partyKey(lease: string | null, actor: string | null): string {
+function actorKey(lease: string | null, actor: string | null): string {
   return lease ? `${lease}\n${actor ?? ""}` : "";
 }
 
 /** An index of the waits on a set of locks, keyed by waiter. */
 export class WaitGraph {
-  private readonly byParty = new Map<string, QueueEntry>();
+  private readonly byActor = new Map<string, QueueEntry>();
   private readonly byOwner = new Map<string, QueueEntry[]>();
 
   /** If a lock appears in several pages, the first occurrence is used. */
-  constructor(pages: { locks: Lock[]; at: number }[]) {
+  constructor(pages: { locks: Lock[]; fetchedAt: number }[]) {
     const seen = new Set<string>();
-    for (const { locks, at } of pages) {
+    for (const { locks, fetchedAt } of pages) {
       for (const lock of locks) {
-        if (!seen.has(lockId(lock))) for (const waiter of lock.waiters) this.add({ lock, at, waiter });
+        if (!seen.has(lockId(lock))) for (const waiter of lock.waiters) this.add({ lock, fetchedAt, waiter });
         seen.add(lockId(lock));
       }
     }
@@ -68,8 +68,8 @@ export class WaitGraph {
 
   private add(entry: QueueEntry): void {
     const { lease, actor, owner } = entry.waiter;
-    const key = partyKey(lease, actor);
-    if (key && !this.byParty.has(key)) this.byParty.set(key, entry);
+    const key = actorKey(lease, actor);
+    if (key && !this.byActor.has(key)) this.byActor.set(key, entry);
     const entries = this.byOwner.get(owner);
     if (!entries) this.byOwner.set(owner, [entry]);
     else if (entries.length < SAME_OWNER_MAX) entries.push(entry);
@@ -77,12 +77,12 @@ export class WaitGraph {
 
   /**
    * Returns the wait that blocks `holder`, if any. A wait on a `visited` lock counts only if lease and actor match exactly and both the
-   * hold and the wait are older than `SETTLED_MS`.
+   * hold and the wait are older than `CYCLE_AGE_MS_MIN`.
    */
-  private next(holder: Holder, visited: Set<string>): NextHop | undefined {
-    const exact = this.byParty.get(partyKey(holder.lease, holder.actor));
-    const isSettled = exact && Math.min(exact.waiter.waited_ms, holder.held_ms) > SETTLED_MS;
-    if (exact && (isSettled || !visited.has(lockId(exact.lock)))) return { entry: exact, isMatchedByOwner: false };
+  private nextHop(holder: Holder, visited: Set<string>): NextHop | undefined {
+    const exact = this.byActor.get(actorKey(holder.lease, holder.actor));
+    const isOldEnough = exact && Math.min(exact.waiter.waited_ms, holder.held_ms) > CYCLE_AGE_MS_MIN;
+    if (exact && (isOldEnough || !visited.has(lockId(exact.lock)))) return { entry: exact, isMatchedByOwner: false };
     // Different actors are different parties, even if they have the same owner.
     const isOtherActor = (waiter: Waiter) => waiter.actor && holder.actor && waiter.actor !== holder.actor;
     const entry = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !visited.has(lockId(lock)) && !isOtherActor(waiter));
@@ -93,14 +93,14 @@ export class WaitGraph {
   chain(start: LockSnapshot): Chain {
     const links: Link[] = [];
     const visited = new Set<string>();
-    let at: LockSnapshot | undefined = start;
-    while (at) {
-      visited.add(lockId(at.lock));
-      const holders: HolderHop[] = at.lock.holders.map((holder) => ({ holder, next: this.next(holder, visited) }));
+    let current: LockSnapshot | undefined = start;
+    while (current) {
+      visited.add(lockId(current.lock));
+      const holders: HolderHop[] = current.lock.holders.map((holder) => ({ holder, next: this.nextHop(holder, visited) }));
       const chosen: HolderHop | undefined = holders.find(({ next }) => next) ?? holders[0];
-      links.push({ ...at, holder: chosen?.holder, isMatchedByOwner: chosen?.next?.isMatchedByOwner ?? false });
-      at = chosen?.next?.entry;
-      if (at && visited.has(lockId(at.lock))) return { links, isCycle: true };
+      links.push({ ...current, holder: chosen?.holder, isMatchedByOwner: chosen?.next?.isMatchedByOwner ?? false });
+      current = chosen?.next?.entry;
+      if (current && visited.has(lockId(current.lock))) return { links, isCycle: true };
     }
     return { links, isCycle: false };
   }

@@ -99,14 +99,14 @@ function NodeRow({ node, highestApplied }: { node: Node; highestApplied: number 
 }
 
 export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
-  const { data, at, error } = cluster;
+  const { data, fetchedAt, error } = cluster;
   const highestApplied = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
   const headings = ["Node", "Address", "Peer address", "Role", "Applied", "Lag", "State", "Version", "TLS"];
   return (
     <section class="list" aria-label="Cluster">
       <header>
         <h2>Cluster</h2>
-        <StaleNotice at={at} error={error} />
+        <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
       {data?.trouble && <p class="bad">{data.trouble}</p>}
       {data &&

@@ -75,8 +75,8 @@ function Entry({ entry, history, start, end }: { entry: HistoryEntry; history: H
 }
 
 function Timeline({ history }: { history: History }) {
-  const all = history.entries.map((entry) => phaseTimes(entry, history));
-  const [start, end] = [Math.min(...all.map(({ queued }) => queued)), Math.max(...all.map(({ ended }) => ended))];
+  const allTimes = history.entries.map((entry) => phaseTimes(entry, history));
+  const [start, end] = [Math.min(...allTimes.map(({ queued }) => queued)), Math.max(...allTimes.map(({ ended }) => ended))];
   return (
     <>
       <p class="axis">
@@ -98,11 +98,11 @@ function Timeline({ history }: { history: History }) {
 /** The current and recent holders of a lock, newest first. */
 export function LockHistory({ namespace, name }: { namespace: string; name: string }) {
   const [limit, setLimit] = useState(LIMIT);
-  const { data, at, error } = usePoll<History>("history", { namespace, name, limit }, POLL_MS);
+  const { data, fetchedAt, error } = usePoll<History>("history", { namespace, name, limit }, POLL_MS);
   return (
     <section class="history">
       <h3>
-        History <StaleNotice at={at} error={error} />
+        History <StaleNotice fetchedAt={fetchedAt} error={error} />
       </h3>
       {!data && <Placeholder error={error} />}
       {data && data.entries.length > 0 && <Timeline history={data} />}

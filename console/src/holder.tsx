@@ -8,32 +8,33 @@ import { Duration, Text } from "./text.js";
 const JITTER_MS = 500;
 
 interface ObservedLease {
-  end: number;
+  expiresAt: number;
   /** The time and TTL of the last renewal. Undefined if none has been observed since the detail panel was opened. */
-  renewed?: { at: number; ttl: number };
+  lastRenewal?: { renewedAt: number; ttl: number };
 }
 
 /** Returns a lookup for each holder's last renewal. A renewal is inferred when the lease expires later than in the previous response. */
-export function useRenewals(holders: Holder[], at: number): (holder: Holder) => ObservedLease["renewed"] {
+export function useRenewals(holders: Holder[], fetchedAt: number): (holder: Holder) => ObservedLease["lastRenewal"] {
   const leases = useRef(new Map<string, ObservedLease>()).current;
   for (const { token, left_ms } of holders) {
-    const end = at + left_ms;
+    const expiresAt = fetchedAt + left_ms;
     const before = leases.get(token);
-    if (!before) leases.set(token, { end });
-    else if (end > before.end + JITTER_MS) leases.set(token, { end, renewed: { at, ttl: left_ms } });
+    if (!before) leases.set(token, { expiresAt });
+    else if (expiresAt > before.expiresAt + JITTER_MS)
+      leases.set(token, { expiresAt, lastRenewal: { renewedAt: fetchedAt, ttl: left_ms } });
   }
-  return ({ token }) => leases.get(token)?.renewed;
+  return ({ token }) => leases.get(token)?.lastRenewal;
 }
 
 interface HolderCardProps {
   holder: Holder;
-  at: number;
-  renewed: ObservedLease["renewed"];
+  fetchedAt: number;
+  lastRenewal: ObservedLease["lastRenewal"];
   onForceRelease: () => void;
 }
 
 /** Shows a holder, how long it has held the lock, and whether it is still renewing. */
-export function HolderCard({ holder, at, renewed, onForceRelease }: HolderCardProps) {
+export function HolderCard({ holder, fetchedAt, lastRenewal, onForceRelease }: HolderCardProps) {
   const { token, lease, actor, metadata, value, value_hex } = holder;
   const details = { token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
   return (
@@ -42,17 +43,17 @@ export function HolderCard({ holder, at, renewed, onForceRelease }: HolderCardPr
         <strong>
           <Text of={holder.owner} />
         </strong>
-        {formatMode(holder)} has held this lock for <Duration ms={holder.held_ms} at={at} />
+        {formatMode(holder)} has held this lock for <Duration ms={holder.held_ms} at={fetchedAt} />
       </p>
-      {renewed ? (
+      {lastRenewal ? (
         // Clients renew at least three times per TTL, so a lease in its last third has missed a renewal.
-        <p class={holder.left_ms > renewed.ttl / 3 ? "good" : "bad"}>
-          {holder.left_ms > renewed.ttl / 3 ? "Active" : "Not renewing"}: last renewed <Duration ms={0} at={renewed.at} isLocal /> ago,
-          expires in <Duration ms={holder.left_ms} at={at} isCountdown />
+        <p class={holder.left_ms > lastRenewal.ttl / 3 ? "good" : "bad"}>
+          {holder.left_ms > lastRenewal.ttl / 3 ? "Active" : "Not renewing"}: last renewed{" "}
+          <Duration ms={0} at={lastRenewal.renewedAt} isLocal /> ago, expires in <Duration ms={holder.left_ms} at={fetchedAt} isCountdown />
         </p>
       ) : (
         <p class="dim">
-          Expires in <Duration ms={holder.left_ms} at={at} isCountdown /> unless renewed
+          Expires in <Duration ms={holder.left_ms} at={fetchedAt} isCountdown /> unless renewed
         </p>
       )}
       <dl>

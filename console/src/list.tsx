@@ -18,7 +18,7 @@ export function formatMode({ mode, permits, limit }: { mode: string; permits?: n
 
 export const longestWait = (lock: Lock) => Math.max(0, ...lock.waiters.map((waiter) => waiter.waited_ms));
 
-function HeldBy({ lock, at }: { lock: Lock; at: number }) {
+function HeldBy({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
   const first: Holder | undefined = lock.holders[0];
   if (first) {
     const others = lock.holder_count - 1;
@@ -35,7 +35,7 @@ function HeldBy({ lock, at }: { lock: Lock; at: number }) {
   if (!lock.delay_left_ms) return <small>not held</small>;
   return (
     <small>
-      lock delay, <Duration ms={lock.delay_left_ms} at={at} isCountdown /> left
+      lock delay, <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> left
     </small>
   );
 }
@@ -56,14 +56,14 @@ export function LockName({ lock }: { lock: Lock }) {
 
 interface LockRowProps {
   lock: Lock;
-  at: number;
+  fetchedAt: number;
   isRemoved: boolean;
   isFirst: boolean;
   /** The root blocker, if it is not the lock's own holder. */
   root: Holder | undefined;
 }
 
-function LockRow({ lock, at, isRemoved, isFirst, root }: LockRowProps) {
+function LockRow({ lock, fetchedAt, isRemoved, isFirst, root }: LockRowProps) {
   const isOpen = route.value.lock === lock.name && route.value.namespace === lock.namespace;
   const link = href({ namespace: lock.namespace, lock: lock.name });
   // Leave clicks on the link to the browser, so that it can be opened in a new tab.
@@ -78,11 +78,11 @@ function LockRow({ lock, at, isRemoved, isFirst, root }: LockRowProps) {
         </a>
       </th>
       <td class="by">
-        <HeldBy lock={lock} at={at} />
+        <HeldBy lock={lock} fetchedAt={fetchedAt} />
       </td>
-      <td class="n for">{lock.holders[0] && <Duration ms={lock.holders[0].held_ms} at={at} />}</td>
+      <td class="n for">{lock.holders[0] && <Duration ms={lock.holders[0].held_ms} at={fetchedAt} />}</td>
       <td class="n count">{lock.waiter_count || ""}</td>
-      <td class="n wait">{isRemoved ? "cleared" : lock.waiter_count > 0 && <Duration ms={longestWait(lock)} at={at} />}</td>
+      <td class="n wait">{isRemoved ? "cleared" : lock.waiter_count > 0 && <Duration ms={longestWait(lock)} at={fetchedAt} />}</td>
       <td class="root">{root && <Text of={root.owner} />}</td>
     </tr>
   );
@@ -105,11 +105,11 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
     page_token: token ?? "",
   };
   const ownPoll = usePoll<Locks>("locks", usesSharedPoll ? undefined : request, POLL_MS);
-  const { data, at, queryKey, error } = usesSharedPoll ? contended : ownPoll;
+  const { data, fetchedAt, queryKey, error } = usesSharedPoll ? contended : ownPoll;
   const { rows, isOutOfOrder, sort, interactionHandlers } = useStableRows(data?.locks ?? [], lockId, queryKey);
-  const waits = useMemo(() => new WaitGraph([{ locks: contended.data?.locks ?? [], at: contended.at }]), [contended.data]);
+  const waits = useMemo(() => new WaitGraph([{ locks: contended.data?.locks ?? [], fetchedAt: contended.fetchedAt }]), [contended.data]);
   const root = (lock: Lock) => {
-    const { links } = waits.chain({ lock, at });
+    const { links } = waits.chain({ lock, fetchedAt });
     return links.length > 1 ? links.at(-1)!.holder : undefined;
   };
   const flag = isAll ? "--all-namespaces" : "--longest-wait";
@@ -118,7 +118,7 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
     <section class="list" aria-label={isContendedView ? "Contended locks" : "All locks"}>
       <header>
         <h2>{isContendedView ? "Contended locks, longest wait first" : "All locks, by name"}</h2>
-        <StaleNotice at={at} error={error} />
+        <StaleNotice fetchedAt={fetchedAt} error={error} />
         <button type="button" class={isOutOfOrder ? "sort" : "sort none"} onClick={sort}>
           Re-sort
         </button>
@@ -152,7 +152,7 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
             <LockRow
               key={lockId(item)}
               lock={item}
-              at={at}
+              fetchedAt={fetchedAt}
               isRemoved={isRemoved}
               isFirst={!index}
               root={isRemoved ? undefined : root(item)}

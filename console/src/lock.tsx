@@ -39,7 +39,7 @@ function ExpandableList<T>({ of, count, children }: { of: T[]; count: number; ch
   );
 }
 
-function Queue({ lock, at }: { lock: Lock; at: number }) {
+function Queue({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
   const line = (waiter: Waiter) => (
     <li key={waiter.position} class="waiter">
       <span class="n">{waiter.position}.</span>
@@ -50,7 +50,7 @@ function Queue({ lock, at }: { lock: Lock; at: number }) {
           {waiter.converts && " upgrading to exclusive"}
         </small>
       </span>
-      <Duration ms={waiter.waited_ms} at={at} />
+      <Duration ms={waiter.waited_ms} at={fetchedAt} />
     </li>
   );
   return (
@@ -64,27 +64,35 @@ function Queue({ lock, at }: { lock: Lock; at: number }) {
 }
 
 interface ForceReleaseResult {
-  from: Holder;
+  previousHolder: Holder;
   /** False if the holder had already lost the lock. */
   wasReleased: boolean;
 }
 
-function ForceReleaseOutcome({ result: { from, wasReleased }, lock, at }: { result: ForceReleaseResult; lock: Lock; at: number }) {
+function ForceReleaseOutcome({
+  result: { previousHolder, wasReleased },
+  lock,
+  fetchedAt,
+}: {
+  result: ForceReleaseResult;
+  lock: Lock;
+  fetchedAt: number;
+}) {
   const paragraph = useRef<HTMLParagraphElement>(null);
   useLayoutEffect(() => paragraph.current!.focus(), []);
   // Fencing tokens increase, so a higher token identifies a later holder.
-  const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(from.token));
+  const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(previousHolder.token));
   return (
     <p class="outcome" role="status" tabIndex={-1} ref={paragraph}>
       {wasReleased ? "Released from " : "The lock was no longer held by "}
-      <Text of={from.owner} />.{" "}
+      <Text of={previousHolder.owner} />.{" "}
       {next ? (
         <>
           <Text of={next.owner} /> now holds it.
         </>
       ) : lock.delay_left_ms ? (
         <>
-          It cannot be acquired for another <Duration ms={lock.delay_left_ms} at={at} isCountdown /> (lock delay).
+          It cannot be acquired for another <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> (lock delay).
         </>
       ) : (
         !lock.holders.length && "It is now free."
@@ -143,40 +151,48 @@ function ForceReleaseDialog({
   );
 }
 
-function LockDetails({ lock, at, contended }: { lock: Lock; at: number; contended: Poll<Locks> }) {
+function LockDetails({ lock, fetchedAt, contended }: { lock: Lock; fetchedAt: number; contended: Poll<Locks> }) {
   const [selected, select] = useState<Holder>();
   const [result, setResult] = useState<ForceReleaseResult>();
-  const renewed = useRenewals(lock.holders, at);
+  const lastRenewalOf = useRenewals(lock.holders, fetchedAt);
   const { last_lost: lost } = lock;
   const done = (wasReleased: boolean) => {
-    setResult({ from: selected!, wasReleased });
+    setResult({ previousHolder: selected!, wasReleased });
     refreshAll();
   };
   return (
     <>
-      {result && <ForceReleaseOutcome key={result.from.token} result={result} lock={lock} at={at} />}
+      {result && <ForceReleaseOutcome key={result.previousHolder.token} result={result} lock={lock} fetchedAt={fetchedAt} />}
       {/* After a force-release, changing the key resets the section heights. */}
       <div key={result && lock.holders[0]?.token}>
         <NonShrinkingSection>
           {lock.delay_left_ms > 0 && (
             <p class="warn">
-              Cannot be acquired for another <Duration ms={lock.delay_left_ms} at={at} isCountdown /> (lock delay).
+              Cannot be acquired for another <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> (lock delay).
             </p>
           )}
           {!lock.holders.length && !lock.delay_left_ms && <p>Not held.</p>}
           <ExpandableList of={lock.holders} count={lock.holder_count}>
             {(holder) => (
-              <HolderCard key={holder.token} holder={holder} at={at} renewed={renewed(holder)} onForceRelease={() => select(holder)} />
+              <HolderCard
+                key={holder.token}
+                holder={holder}
+                fetchedAt={fetchedAt}
+                lastRenewal={lastRenewalOf(holder)}
+                onForceRelease={() => select(holder)}
+              />
             )}
           </ExpandableList>
         </NonShrinkingSection>
-        <NonShrinkingSection>{lock.waiter_count > 0 && <BlockingChain start={{ lock, at }} contended={contended} />}</NonShrinkingSection>
         <NonShrinkingSection>
-          <Queue lock={lock} at={at} />
+          {lock.waiter_count > 0 && <BlockingChain start={{ lock, fetchedAt }} contended={contended} />}
+        </NonShrinkingSection>
+        <NonShrinkingSection>
+          <Queue lock={lock} fetchedAt={fetchedAt} />
         </NonShrinkingSection>
         {lost && (
           <p class="dim before">
-            Previous holder: token {lost.token}, {describeEndReason(lost.reason)} <Duration ms={lost.ago_ms} at={at} /> ago
+            Previous holder: token {lost.token}, {describeEndReason(lost.reason)} <Duration ms={lost.ago_ms} at={fetchedAt} /> ago
             {lost.note && (
               <q>
                 <Text of={lost.note} />
@@ -192,13 +208,13 @@ function LockDetails({ lock, at, contended }: { lock: Lock; at: number; contende
 
 /** The detail panel for one lock. */
 export function LockPanel({ namespace, name, contended }: { namespace: string; name: string; contended: Poll<Locks> }) {
-  const { data, at, error, refresh } = usePoll<Lock>("lock", { namespace, name }, POLL_MS);
+  const { data, fetchedAt, error, refresh } = usePoll<Lock>("lock", { namespace, name }, POLL_MS);
   // Show the data from the list until the first response arrives.
   const [listed] = useState({
     lock: contended.data?.locks.find((lock) => lock.namespace === namespace && lock.name === name),
-    at: contended.at,
+    fetchedAt: contended.fetchedAt,
   });
-  const shown = data ? { lock: data, at } : listed;
+  const shown = data ? { lock: data, fetchedAt } : listed;
   const title = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => title.current!.focus({ preventScroll: true }), []);
   return (
@@ -211,8 +227,8 @@ export function LockPanel({ namespace, name, contended }: { namespace: string; n
           ×
         </a>
       </header>
-      <StaleNotice at={shown.lock ? shown.at : 0} error={error} />
-      {shown.lock ? <LockDetails lock={shown.lock} at={shown.at} contended={contended} /> : <Placeholder error={error} />}
+      <StaleNotice fetchedAt={shown.lock ? shown.fetchedAt : 0} error={error} />
+      {shown.lock ? <LockDetails lock={shown.lock} fetchedAt={shown.fetchedAt} contended={contended} /> : <Placeholder error={error} />}
       {shown.lock && <LockHistory namespace={namespace} name={name} />}
       {shown.lock && <Events namespace={namespace} name={name} onEvent={refresh} />}
       <Command subcommand="get" rest={shellOperands(name)} />

@@ -6,7 +6,7 @@ export interface Poll<T> {
   /** The latest response to the current query. Never a response to a previous query. */
   data?: T | undefined;
   /** When `data` was received, as a `performance.now()` timestamp. */
-  at: number;
+  fetchedAt: number;
   /** The serialized request body, which identifies the query. */
   queryKey: string;
   /** The error message if the last request failed. */
@@ -29,7 +29,7 @@ addEventListener("online", refreshAll);
 interface PollState<T> {
   key: string;
   data?: T;
-  at: number;
+  fetchedAt: number;
   error?: string;
 }
 
@@ -45,7 +45,7 @@ function describeError(error: unknown): string {
 export function usePoll<T>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
   const key = body ? JSON.stringify(body) : "";
   const token = readCredential.use();
-  const [state, setState] = useState<PollState<T>>({ key, at: 0 });
+  const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
   const refresh = useRef(() => {});
   useEffect(() => {
     if (!key) return;
@@ -66,7 +66,7 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
         const request = JSON.parse(key);
         const data = await call<T>(path, request, token, controller.signal);
         if (isObsolete()) return;
-        setState({ key, data, at: performance.now() });
+        setState({ key, data, fetchedAt: performance.now() });
         if (request.namespace) rememberNamespace(request.namespace);
         // The node has recovered, so wake the other polls, which may also be backing off.
         if (failures) refreshAll();
@@ -78,7 +78,7 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
         const needsSignIn = error instanceof ApiError && error.status === 401;
         if (needsSignIn) signInReason.value = error.message;
         const message = needsSignIn ? "sign-in required" : describeError(error);
-        setState((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
+        setState((before) => ({ ...(before.key === key ? before : { key, fetchedAt: 0 }), error: message }));
         delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
       } finally {
         isInFlight = false;
@@ -94,6 +94,6 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
       refreshEvents.removeEventListener("refresh", poll);
     };
   }, [path, key, intervalMs, token]);
-  const { data, at, error }: PollState<T> = state.key === key ? state : { key, at: 0 };
-  return { data, at, queryKey: key, error, refresh: () => refresh.current() };
+  const { data, fetchedAt, error }: PollState<T> = state.key === key ? state : { key, fetchedAt: 0 };
+  return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
 }

@@ -47,7 +47,7 @@ export function BlockingChain({ start, contended }: { start: LockSnapshot; conte
                 {isRoot && link.holder && (
                   <>
                     {" for "}
-                    <Duration ms={link.holder.held_ms} at={link.at} />
+                    <Duration ms={link.holder.held_ms} at={link.fetchedAt} />
                   </>
                 )}
                 {!isRoot && (link.isMatchedByOwner ? "; a client with the same owner name is blocked by" : " and is blocked by")}
@@ -67,11 +67,11 @@ export function BlockingChain({ start, contended }: { start: LockSnapshot; conte
 export function TopBlockers({ contended }: { contended: Poll<Locks> }) {
   const current = route.use();
   const roots = useMemo(() => {
-    const pages = [{ locks: contended.data?.locks ?? [], at: contended.at }];
+    const pages = [{ locks: contended.data?.locks ?? [], fetchedAt: contended.fetchedAt }];
     const waits = new WaitGraph(pages);
     const found = new Map<string, { link: Link; waiting: number }>();
     for (const lock of pages[0]!.locks) {
-      const link = waits.chain({ lock, at: contended.at }).links.at(-1)!;
+      const link = waits.chain({ lock, fetchedAt: contended.fetchedAt }).links.at(-1)!;
       if (!link.holder) continue;
       const root = found.get(link.holder.token) ?? { link, waiting: 0 };
       root.waiting += lock.waiter_count;

@@ -21,7 +21,17 @@ interface Sessions {
 /** Returns a row key. With access control enabled, the session id is empty unless the user is allowed to use it. */
 const key = ({ session, grants, owner, metadata }: Session) => session || (grants[0]?.token ?? `${owner}\n${metadata}`);
 
-function SessionRow({ session, at, isRemoved, onClose }: { session: Session; at: number; isRemoved: boolean; onClose: () => void }) {
+function SessionRow({
+  session,
+  fetchedAt,
+  isRemoved,
+  onClose,
+}: {
+  session: Session;
+  fetchedAt: number;
+  isRemoved: boolean;
+  onClose: () => void;
+}) {
   const [isExpanded, setExpanded] = useState(false);
   const { grants, grant_count, wait_count } = session;
   const shown = isExpanded ? grants : grants.slice(0, COLLAPSED_COUNT);
@@ -47,9 +57,9 @@ function SessionRow({ session, at, isRemoved, onClose }: { session: Session; at:
         {wait_count > 0 && <small>{pluralize(wait_count, "queued request")}</small>}
       </td>
       <td class="n for">
-        <Duration ms={session.open_ms} at={at} />
+        <Duration ms={session.open_ms} at={fetchedAt} />
       </td>
-      <td class="n for">{isRemoved ? "ended" : <Duration ms={session.left_ms} at={at} isCountdown />}</td>
+      <td class="n for">{isRemoved ? "ended" : <Duration ms={session.left_ms} at={fetchedAt} isCountdown />}</td>
       <td class="n">
         <button type="button" data-row disabled={isRemoved} onClick={onClose}>
           Close…
@@ -63,7 +73,7 @@ export function SessionsView() {
   const { namespace } = route.use();
   const [pages, setPages] = useState<string[]>([]);
   const request = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
-  const { data, at, queryKey, error, refresh } = usePoll<Sessions>("sessions", request, POLL_MS);
+  const { data, fetchedAt, queryKey, error, refresh } = usePoll<Sessions>("sessions", request, POLL_MS);
   const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
   const [selected, select] = useState<Session>();
   const [closed, setClosed] = useState<{ owner: string; ended: number }>();
@@ -81,7 +91,7 @@ export function SessionsView() {
     <section class="list" aria-label="Sessions">
       <header>
         <h2>Sessions and their locks</h2>
-        <StaleNotice at={at} error={error} />
+        <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
       <p class="outcome" role="status">
         {closed && (
@@ -106,7 +116,7 @@ export function SessionsView() {
         </thead>
         <tbody>
           {rows.map(({ item, isRemoved }) => (
-            <SessionRow key={key(item)} session={item} at={at} isRemoved={isRemoved} onClose={() => close(item)} />
+            <SessionRow key={key(item)} session={item} fetchedAt={fetchedAt} isRemoved={isRemoved} onClose={() => close(item)} />
           ))}
         </tbody>
       </table>

@@ -37,7 +37,7 @@ export function useStableRows<T>(items: T[], keyOf: (item: T) => string, queryKe
   return {
     rows,
     /** Whether the displayed rows differ from the latest list. */
-    isOutOfOrder: rows.length !== items.length || rows.some(({ item }, at) => item !== items[at]),
+    isOutOfOrder: rows.length !== items.length || rows.some(({ item }, index) => item !== items[index]),
     sort: () => {
       shown.current.queryKey = "";
       rerender((count) => count + 1);

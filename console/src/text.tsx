@@ -15,8 +15,8 @@ export function Text({ of: text }: { of: string }) {
   );
 }
 
-const ticks = new Set<() => void>();
-setInterval(() => document.hidden || ticks.forEach((tick) => tick()), 1_000);
+const tickListeners = new Set<() => void>();
+setInterval(() => document.hidden || tickListeners.forEach((tick) => tick()), 1_000);
 
 /** Maximum time for which a duration keeps counting without a new response, because the state may have changed since. */
 const EXTRAPOLATION_MS_MAX = 10_000;
@@ -34,22 +34,22 @@ export function Duration({ ms, at, isCountdown, isLocal }: { ms: number; at: num
       if (element.current && element.current.textContent !== text) element.current.textContent = text;
     };
     tick();
-    ticks.add(tick);
-    return () => void ticks.delete(tick);
+    tickListeners.add(tick);
+    return () => void tickListeners.delete(tick);
   }, [ms, at, isCountdown]);
   return <span class="span" ref={element} />;
 }
 
 /** Shows the age of the data if it is stale or the last request failed. The element is always rendered, to keep the layout stable. */
-export function StaleNotice({ at, error }: { at: number; error?: string | undefined }) {
+export function StaleNotice({ fetchedAt, error }: { fetchedAt: number; error?: string | undefined }) {
   const [, rerender] = useState(0);
   useLayoutEffect(() => {
     const tick = () => rerender((count) => count + 1);
-    ticks.add(tick);
-    return () => void ticks.delete(tick);
+    tickListeners.add(tick);
+    return () => void tickListeners.delete(tick);
   }, []);
-  const age = performance.now() - at;
-  const isStale = at > 0 && (error || age > 2 * EXTRAPOLATION_MS_MAX);
+  const age = performance.now() - fetchedAt;
+  const isStale = fetchedAt > 0 && (error || age > 2 * EXTRAPOLATION_MS_MAX);
   return <span class="age">{isStale ? `Last updated ${formatDuration(age)} ago${error ? `: ${error}` : ""}` : ""}</span>;
 }
 

@@ -10,7 +10,7 @@ const waiter = (owner, lease, actor = null, waited_ms = LONG) => ({ owner, lease
 const lock = (name, holders, waiters) => ({ name, holders, waiters, waiter_count: waiters.length });
 
 function chain(...locks) {
-  const { links, isCycle } = new WaitGraph([{ locks, at: 0 }]).chain({ lock: locks[0], at: 0 });
+  const { links, isCycle } = new WaitGraph([{ locks, fetchedAt: 0 }]).chain({ lock: locks[0], fetchedAt: 0 });
   return [links.map((link) => `${link.holder?.owner} has ${link.lock.name}${link.isMatchedByOwner ? " ?" : ""}`), isCycle];
 }
 

@@ -35,7 +35,7 @@ class FakeCluster:
         hold["until"] = time.monotonic() + ttl
         while True:
             is_new = not hold["token"] and hold["reason"] is None
-            if is_new and not any(self.holder(name) for name in names) and self.is_first(body["id"], names):
+            if is_new and not any(self.holder(name) for name in names) and self.is_first_in_queue(body["id"], names):
                 self.token += 1
                 hold["token"], hold["until"] = self.token, time.monotonic() + ttl
                 self.changed.notify_all()
@@ -72,7 +72,7 @@ class FakeCluster:
             )
         return []
 
-    def is_first(self, hold_id, names):
+    def is_first_in_queue(self, hold_id, names):
         waiting = [id for id, hold in self.holds.items() if not hold["token"] and not hold["reason"] and set(hold["names"]) & set(names)]
         return waiting[0] == hold_id
 
@@ -178,7 +178,7 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response(101)
         self.send_header("Sec-WebSocket-Accept", base64.b64encode(accept).decode())
         self.end_headers()
-        self.close_connection, self.writing = True, threading.Lock()
+        self.close_connection, self.write_lock = True, threading.Lock()
         self.send_message("")
         while self.rfile.read(1) == b"\x81":
             size = self.rfile.read(1)[0] & 127
@@ -198,7 +198,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def send_message(self, response):
         text = f'{{"leader": true, "responses": [{response}]}}'.encode()
-        with self.writing:
+        with self.write_lock:
             self.connection.sendall(b"\x81" + (bytes([len(text)]) if len(text) < 126 else b"\x7e" + len(text).to_bytes(2, "big")) + text)
 
     def handle_call(self, path, body):

@@ -39,7 +39,7 @@ export class Address implements ConnectionListener {
   #nextUpgradeAt = 0;
   /** Whether plain HTTP has worked since the upgrade failed. If so, requests do not wait for the next upgrade attempt. */
   #isPlainWorking = false;
-  #plainResponses = 0;
+  #plainResponseCount = 0;
 
   constructor(target: Target, network: Network, token: AccessToken, listener: AddressListener) {
     this.target = target;
@@ -81,7 +81,7 @@ export class Address implements ConnectionListener {
     const token = this.#token.value;
     const isFallback = this.isPlain;
     request.connection = undefined;
-    request.receivedBefore = this.#plainResponses;
+    request.receivedCountAtSend = this.#plainResponseCount;
     request.abort = this.#network.post(this.target, request.call, request.body, token, (result) => {
       if (!request.isOpen) return;
       if (typeof result === "string") {
@@ -90,7 +90,7 @@ export class Address implements ConnectionListener {
         request.fail(result);
         return;
       }
-      this.#plainResponses += 1;
+      this.#plainResponseCount += 1;
       if (isFallback && !this.isConnected) this.#isPlainWorking = true;
       if (result.status === UNAUTHORIZED && this.#token.reloadAfterRejection(token)) {
         this.#nextUpgradeAt = 0;
@@ -122,7 +122,7 @@ export class Address implements ConnectionListener {
   /** Handles an overdue response. This counts as a failure of the address only if nothing else has arrived since the request was sent. */
   reportOverdue(request: Request): void {
     const { connection } = request;
-    if (request.receivedBefore !== (connection?.received ?? this.#plainResponses)) return;
+    if (request.receivedCountAtSend !== (connection?.receivedCount ?? this.#plainResponseCount)) return;
     if (connection === undefined) this.#isPlainWorking = false;
     this.reportFailure(request);
   }

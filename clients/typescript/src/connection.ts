@@ -26,7 +26,7 @@ export class Connection implements SocketListener {
   /** The access token sent in the handshake. */
   readonly token: string | undefined;
   /** The number of messages received. */
-  received = 0;
+  receivedCount = 0;
   isLeader = false;
   /** Whether the connection accepts no new requests and closes once the pending ones complete. */
   isRetired = false;
@@ -53,7 +53,7 @@ export class Connection implements SocketListener {
 
   /** Whether the node's first message has arrived. Remains true after the connection closes. */
   get hasOpened(): boolean {
-    return this.received > 0;
+    return this.receivedCount > 0;
   }
 
   get isIdle(): boolean {
@@ -64,7 +64,7 @@ export class Connection implements SocketListener {
     this.#lastRequestNumber += 1;
     request.n = this.#lastRequestNumber;
     request.connection = this;
-    request.receivedBefore = this.received;
+    request.receivedCountAtSend = this.receivedCount;
     if (this.isIdle) this.#socket.keepProcessAlive(true);
     this.#requests.set(request.n, request);
     if (this.#unsent.push(request) === 1 && this.hasOpened) this.#network.defer(this.#flush);
@@ -91,8 +91,8 @@ export class Connection implements SocketListener {
     }
     const hasRoleChanged = !this.hasOpened || this.isLeader !== (leader === true);
     this.isLeader = leader === true;
-    this.received += 1;
-    if (this.received === 1) {
+    this.receivedCount += 1;
+    if (this.receivedCount === 1) {
       this.#listener.opened(this);
       this.#flush();
     }

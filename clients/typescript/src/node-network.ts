@@ -12,10 +12,10 @@ const CONNECTIONS_MAX = 150;
 const IDLE_CONNECTIONS_MAX = 16;
 
 /** The scheduled flushes of all clients in this process. */
-let flushes: (() => void)[] | undefined;
+let pendingFlushes: (() => void)[] | undefined;
 
 function flushAll(): void {
-  for (const flush of flushes?.splice(0) ?? []) flush();
+  for (const flush of pendingFlushes?.splice(0) ?? []) flush();
 }
 
 /** Creates a {@link Network} based on the Node.js modules, which unlike `fetch` accept a custom CA and an IP address to dial. */
@@ -30,8 +30,8 @@ export async function createNodeNetwork(ca: string | undefined): Promise<Network
   const [http, https, { lookup }, crypto, { setImmediate }] = await Promise.all(modules);
   const pool = { keepAlive: true, timeout: IDLE_MS, maxSockets: CONNECTIONS_MAX, maxFreeSockets: IDLE_CONNECTIONS_MAX };
   const [httpAgent, httpsAgent] = [new http.Agent(pool), new https.Agent(pool)];
-  if (flushes === undefined) {
-    flushes = [];
+  if (pendingFlushes === undefined) {
+    pendingFlushes = [];
     // A write to an open socket is synchronous, so a release just before `process.exit()` is still sent.
     process.on("exit", flushAll);
   }
@@ -82,7 +82,7 @@ export async function createNodeNetwork(ca: string | undefined): Promise<Network
     open: (target, token, listener) =>
       new NodeSocket((headers) => start(target, "connect", { ...headers, ...headersFor(token) }), crypto, listener),
     defer(flush) {
-      if (flushes?.push(flush) === 1) setImmediate(flushAll);
+      if (pendingFlushes?.push(flush) === 1) setImmediate(flushAll);
     },
     byteLength: (text) => Buffer.byteLength(text),
   };

@@ -13,7 +13,7 @@ const CHECK_INTERVAL_MS = 500;
 
 /** Tracks a client's background releases until they are confirmed or abandoned. */
 export class PendingReleases {
-  readonly #all = new ChurnMap<Renewer, Renewer>();
+  readonly #renewers = new ChurnMap<Renewer, Renewer>();
   readonly #byLock = new ChurnMap<string, Set<Renewer>>();
   readonly #byActor = new ChurnMap<string, Set<Renewer>>();
 
@@ -21,11 +21,11 @@ export class PendingReleases {
   start(renewer: Renewer, actor: string | undefined): void {
     void renewer.release();
     if (renewer.isFinished) return;
-    this.#all.set(renewer, renewer);
+    this.#renewers.set(renewer, renewer);
     for (const name of renewer.names) add(this.#byLock, name, renewer);
     if (actor !== undefined) add(this.#byActor, actor, renewer);
     renewer.onFinished(() => {
-      this.#all.delete(renewer);
+      this.#renewers.delete(renewer);
       for (const name of renewer.names) remove(this.#byLock, name, renewer);
       if (actor !== undefined) remove(this.#byActor, actor, renewer);
     });
@@ -36,8 +36,8 @@ export class PendingReleases {
    * otherwise cause a false deadlock.
    */
   blocker(names: readonly string[], actor: string | undefined): Renewer | undefined {
-    if (this.#all.size === 0) return undefined;
-    let blockers = this.#all.size >= PENDING_MAX ? this.#all : actor === undefined ? undefined : this.#byActor.get(actor);
+    if (this.#renewers.size === 0) return undefined;
+    let blockers = this.#renewers.size >= PENDING_MAX ? this.#renewers : actor === undefined ? undefined : this.#byActor.get(actor);
     for (const name of names) blockers ??= this.#byLock.get(name);
     return blockers?.values().next().value;
   }
@@ -60,7 +60,7 @@ export class PendingReleases {
 
   /** Waits for all pending releases, with the same timeout as `Lock.release`. */
   async flush(): Promise<void> {
-    await Promise.all([...this.#all.values()].map((renewer) => renewer.release()));
+    await Promise.all([...this.#renewers.values()].map((renewer) => renewer.release()));
   }
 }
 

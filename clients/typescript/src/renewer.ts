@@ -65,14 +65,14 @@ export class Renewer implements Sender, SlotUser {
   #isTimerUnrefed = false;
   #reportWaitAt: number;
   /** The time from which the release is retried only once per round. See {@link RELEASE_ROUND_MS}. */
-  #roundsFrom = NEVER;
+  #retryRoundsStartAt = NEVER;
   #nextRoundAt = 0;
   /** The time at which the current round's pending requests are cancelled. */
   #roundEndsAt = NEVER;
   #confirmation: Promise<void> | undefined;
   #confirmDeadline = NEVER;
-  #confirm: (() => void) | undefined;
-  #settle: ((state: State) => void) | undefined;
+  #resolveConfirmation: (() => void) | undefined;
+  #resolveSettled: ((state: State) => void) | undefined;
   #finished: Promise<void> | undefined;
   #finishListeners: (() => void)[] | undefined;
 
@@ -83,7 +83,7 @@ export class Renewer implements Sender, SlotUser {
     this.#context = context;
     this.#reportWaitAt = hold.shouldWait ? now + REPORT_AFTER_MS : NEVER;
     this.settled = new Promise((resolve) => {
-      this.#settle = resolve;
+      this.#resolveSettled = resolve;
     });
     if (page.addEventListener !== undefined) {
       this.#onPageHide = () => this.#releaseOnPageHide();
@@ -157,7 +157,7 @@ export class Renewer implements Sender, SlotUser {
     if (this.#confirmation === undefined) {
       this.#confirmDeadline = now + RELEASE_TIMEOUT_MS;
       this.#confirmation = new Promise((resolve) => {
-        this.#confirm = resolve;
+        this.#resolveConfirmation = resolve;
       });
     }
     const confirmation = this.#confirmation;
@@ -180,7 +180,7 @@ export class Renewer implements Sender, SlotUser {
   /** Keeps retrying the release at the normal rate for another round, because an acquire is waiting for it. */
   keepRetrying(): void {
     const now = this.#context.clock.now();
-    this.#postponeRounds(now);
+    this.#postponeRetryRounds(now);
     this.#step(now);
   }
 
@@ -217,11 +217,11 @@ export class Renewer implements Sender, SlotUser {
     const hold = this.#hold;
     hold.checkDeadlines(now);
     this.#publishState(now);
-    if (!hold.isFinished) this.#sendDue(now);
+    if (!hold.isFinished) this.#sendDueRequests(now);
     this.#publishState(now);
-    if (this.#requests.length > 0) this.#cancelObsolete();
+    if (this.#requests.length > 0) this.#cancelObsoleteRequests();
     if (hold.isFinished || now >= this.#confirmDeadline) {
-      this.#confirm?.();
+      this.#resolveConfirmation?.();
       this.#confirmation = undefined;
       this.#confirmDeadline = NEVER;
     }
@@ -244,23 +244,23 @@ export class Renewer implements Sender, SlotUser {
     this.#publishedKind = state.kind;
     this.#reportWaitAt = NEVER;
     this.#releaseLongPoll();
-    if (state.kind !== "held" && this.#roundsFrom === NEVER) this.#postponeRounds(now);
+    if (state.kind !== "held" && this.#retryRoundsStartAt === NEVER) this.#postponeRetryRounds(now);
     if (state.kind === "lost") this.onLoss?.();
-    this.#settle?.(state);
-    this.#settle = undefined;
+    this.#resolveSettled?.(state);
+    this.#resolveSettled = undefined;
   }
 
-  #postponeRounds(now: number): void {
-    this.#roundsFrom = now + RELEASE_ROUND_MS;
-    this.#nextRoundAt = nextRound(this.#roundsFrom);
-    this.#roundEndsAt = this.#roundsFrom;
+  #postponeRetryRounds(now: number): void {
+    this.#retryRoundsStartAt = now + RELEASE_ROUND_MS;
+    this.#nextRoundAt = nextRound(this.#retryRoundsStartAt);
+    this.#roundEndsAt = this.#retryRoundsStartAt;
   }
 
-  #sendDue(now: number): void {
+  #sendDueRequests(now: number): void {
     const hold = this.#hold;
     const overdue = hold.overdueRequest(now);
     if (overdue !== undefined || now >= this.#roundEndsAt) this.#reportOverdue(overdue, now);
-    if (now >= this.#roundsFrom) {
+    if (now >= this.#retryRoundsStartAt) {
       if (now < this.#nextRoundAt) return;
       this.#nextRoundAt = nextRound(now);
       this.#roundEndsAt = now + RELEASE_ROUND_MS / 2;
@@ -303,7 +303,7 @@ export class Renewer implements Sender, SlotUser {
     this.#context.transport.send(node, request, now);
   }
 
-  #cancelObsolete(): void {
+  #cancelObsoleteRequests(): void {
     let kept = 0;
     for (const request of this.#requests) {
       if (request.isOpen && this.#hold.isPending(request.number)) this.#requests[kept++] = request;
@@ -313,11 +313,11 @@ export class Renewer implements Sender, SlotUser {
   }
 
   #schedule(now: number): void {
-    const dueAt = now >= this.#roundsFrom ? this.#nextRoundAt : this.#hold.wakeAt;
+    const dueAt = now >= this.#retryRoundsStartAt ? this.#nextRoundAt : this.#hold.wakeAt;
     const wakeAt = Math.min(dueAt, this.#roundEndsAt, this.#confirmDeadline, now + CLOCK_CHECK_MS);
     // Reuse a timer that fires earlier, so that a short hold needs only one. Pages always set a new timer, because browsers throttle
     // chained timers.
-    const keepsProcessAlive = this.#roundsFrom === NEVER || this.#confirmDeadline !== NEVER;
+    const keepsProcessAlive = this.#retryRoundsStartAt === NEVER || this.#confirmDeadline !== NEVER;
     if (wakeAt < this.#timerAt || IS_PAGE || (keepsProcessAlive && this.#isTimerUnrefed)) {
       clearTimeout(this.#timer);
       this.#timerAt = wakeAt;

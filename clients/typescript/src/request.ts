@@ -27,7 +27,7 @@ export class Request {
   /** The number that matches this request to its response on the WebSocket. */
   n = 0;
   /** The receive count of the connection (or of the address, for plain HTTP) at the time this request was sent. */
-  receivedBefore = 0;
+  receivedCountAtSend = 0;
   /** Cancels a plain HTTP request. */
   abort: (() => void) | undefined;
 

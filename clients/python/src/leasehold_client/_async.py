@@ -40,7 +40,7 @@ class AsyncLocks(BaseLocks):
 
     async def close(self) -> None:
         """Waits up to 3 s for pending background releases. Held locks and the connections, which clients share, are not affected."""
-        await wait_until_set(self._flush(), RELEASE_S_MAX)
+        await wait_until_set(self._flush_releases(), RELEASE_S_MAX)
 
 
 class Loss(asyncio.Event):

@@ -14,7 +14,7 @@ from ._engine import Engine, engine
 from ._hold import Hold
 from ._latch import Latch
 from ._notices import log
-from ._settings import TokenFileError, check_token, load_nodes, load_token, setting
+from ._settings import TokenFileError, check_token, load_nodes, load_token, resolve_setting
 from ._state_machine import HELD, LOST, WAITING
 from ._token import AccessToken
 from .errors import LeaseholdError, NotAcquired
@@ -66,25 +66,25 @@ class BaseLocks:
         """
         if isinstance(nodes, Iterable) and not isinstance(nodes, str):
             nodes = list(nodes)
-        self._given = nodes, namespace, token, tls_ca
+        self._explicit_settings = nodes, namespace, token, tls_ca
         self._read_settings()
         # If no LEASEHOLD_ variable is set yet, reread the settings on first use: the program may load an env file in between.
-        self._is_early = not any(name.startswith("LEASEHOLD_") for name in os.environ)
+        self._should_reread_settings = not any(name.startswith("LEASEHOLD_") for name in os.environ)
         self._owner, self.ttl = owner, _check_ttl(ttl)
 
     def _read_settings(self) -> None:
-        nodes, namespace, token, tls_ca = self._given
+        nodes, namespace, token, tls_ca = self._explicit_settings
         try:
             self._token, self._has_token = load_token(token), True
         except TokenFileError:  # Each acquire rereads the file and reports the error.
             self._token, self._has_token = "", False
-        self._tls_ca = setting(tls_ca, "LEASEHOLD_TLS_CA")
+        self._tls_ca = resolve_setting(tls_ca, "LEASEHOLD_TLS_CA")
         self._nodes = load_nodes(nodes, self._tls_ca, self._token)
-        self._namespace = setting(namespace, "LEASEHOLD_NAMESPACE")
+        self._namespace = resolve_setting(namespace, "LEASEHOLD_NAMESPACE")
 
     def _read_token(self) -> str:
         """Reads and validates the current access token. The token file changes when the token is rotated."""
-        token = load_token(self._given[2])
+        token = load_token(self._explicit_settings[2])
         check_token(token, self._nodes)
         return token
 
@@ -101,9 +101,9 @@ class BaseLocks:
         current_engine, connection = engine(), self._connection
         if connection and connection[0] is current_engine:
             return connection
-        if self._is_early:
+        if self._should_reread_settings:
             self._read_settings()
-            self._is_early = False
+            self._should_reread_settings = False
         if not self._has_token:
             self._token, self._has_token = self._read_token(), True
         settings = (self._token, self._tls_ca, *map(str, self._nodes))
@@ -117,7 +117,7 @@ class BaseLocks:
         self._connection = connection = current_engine, current_engine.clusters[settings], fields
         return connection
 
-    def _flush(self) -> Latch:
+    def _flush_releases(self) -> Latch:
         """Returns a latch that is set once no earlier background release is pending."""
         done = Latch()
         if self._connection is None or self._connection[0].is_inherited:

@@ -19,7 +19,7 @@ class SuspendAwareClock:
     """
 
     def __init__(self, read: Callable[[], Tuple[float, float]]) -> None:
-        self._read = read
+        self._read_clocks = read
         monotonic, wall = read()
         self._offsets = wall - monotonic, 0.0
         """The wall clock's offset from the monotonic clock, and the total time spent suspended."""
@@ -28,7 +28,7 @@ class SuspendAwareClock:
     def now(self) -> float:
         with self._mutex:
             wall_offset, suspended = self._offsets
-            monotonic, wall = self._read()
+            monotonic, wall = self._read_clocks()
             gain = wall - monotonic - wall_offset
             if gain > JITTER_MS:
                 suspended += gain

@@ -34,7 +34,7 @@ class Cluster:
         """The index of the node that new holds try first."""
         self.is_on_leader = False
         """Whether node `first` reports that it is the leader."""
-        self.starting = Limiter(_limits.STARTING_FALLBACK_MAX)
+        self.start_slots = Limiter(_limits.STARTING_FALLBACK_MAX)
         self.long_polls = Limiter(_limits.LONG_POLLS_MAX)
         self.releases = PendingReleases()
         self.next_notice_at = 0.0
@@ -42,7 +42,7 @@ class Cluster:
         self._token, self._on_socket = token, on_socket
         self._routes = [Route(Host(node.host, node.port), partial(self._new_endpoint, number)) for number, node in enumerate(nodes)]
         self._resolve_at_ms = -math.inf
-        self._has_served = False
+        self._has_succeeded = False
         """Whether `first` has served a request since it was chosen."""
         self._search_timer: Optional[asyncio.TimerHandle] = None
         self._search_backoff_s = SEARCH_BACKOFF_S_MIN
@@ -74,20 +74,20 @@ class Cluster:
                 endpoint.close()
             return
         self.is_on_leader = is_leader
-        if self.starting.limit != _limits.STARTING_MAX:
-            self.starting.limit = _limits.STARTING_MAX
+        if self.start_slots.limit != _limits.STARTING_MAX:
+            self.start_slots.limit = _limits.STARTING_MAX
             self.long_polls.admit_all()
         if not is_leader and self._search_timer is None:
             self._search_for_leader()
 
     def on_success(self, endpoint: Endpoint) -> None:
-        if not self._has_served and not self.is_on_leader:
+        if not self._has_succeeded and not self.is_on_leader:
             self.first = endpoint.node
         if endpoint is not self.current_endpoint():
             return
-        self._has_served = True
+        self._has_succeeded = True
         if endpoint.is_fallback:
-            self.starting.limit, self.is_on_leader = _limits.STARTING_FALLBACK_MAX, False
+            self.start_slots.limit, self.is_on_leader = _limits.STARTING_FALLBACK_MAX, False
         elif self.is_on_leader:
             # The backoff is reset only here, so it keeps growing while a node claims to be the leader but serves no requests.
             self._search_backoff_s = SEARCH_BACKOFF_S_MIN
@@ -98,7 +98,7 @@ class Cluster:
     def on_fault(self, endpoint: Endpoint) -> None:
         if endpoint is self.current_endpoint():
             self.first = (self.first + 1) % len(self.nodes)
-            self.is_on_leader = self._has_served = False
+            self.is_on_leader = self._has_succeeded = False
         self._routes[endpoint.node].deprioritize(endpoint)
 
     def reroute(self, endpoint: Endpoint, call: Call, error: Exception) -> None:

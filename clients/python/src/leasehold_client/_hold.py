@@ -51,14 +51,14 @@ class Hold:
         """The earliest time for a background release, as required by `at_least`."""
         self._engine, self._cluster, self._fields, self._names, self._ttl = engine, cluster, fields, names, ttl
         self._should_wait = timeout != 0
-        self._published = WAITING, 0.0
+        self._published_state = WAITING, 0.0
         """The state and the local deadline, as published for user threads."""
         self._created_at = engine.now()
         self._wait_deadline = math.inf if timeout is None else self._created_at + (timeout or FIRST_ATTEMPT_MS)
         self._calls: Dict[int, Call] = {}
         """In-flight calls by request number."""
         self._is_starting = self._uses_long_polls = False
-        """Whether the hold has or is queued for a slot in `Cluster.starting` and `Cluster.long_polls`, respectively."""
+        """Whether the hold has or is queued for a slot in `Cluster.start_slots` and `Cluster.long_polls`, respectively."""
         self._timer: Optional[Bucket] = None
         self._timer_at = self._notice_at = math.inf
         self._notice_task: Optional["asyncio.Task[None]"] = None
@@ -88,7 +88,7 @@ class Hold:
         if self._engine.is_inherited:
             return LOST
         now = self._engine.now()  # Read before the deadline, which a renewal may extend at any moment.
-        state, local_deadline = self._published
+        state, local_deadline = self._published_state
         if state == HELD and not self.is_background_release and (self._is_expired or now >= local_deadline):
             if not self._is_expired:
                 self._is_expired = True
@@ -99,7 +99,7 @@ class Hold:
 
     def remaining_ms(self) -> float:
         """Returns the milliseconds until the local deadline, or 0 if the locks are not held."""
-        return max(self._published[1] - self._engine.now(), 0.0) if self.state() == HELD else 0.0
+        return max(self._published_state[1] - self._engine.now(), 0.0) if self.state() == HELD else 0.0
 
     def held_ms(self) -> float:
         """Returns the milliseconds since the grant."""
@@ -124,7 +124,7 @@ class Hold:
     def release_in_background(self, at_least: float) -> None:
         """Like `release`, but later acquires of these locks wait for it. The locks stay held until `at_least` ms after the grant."""
         if self.is_in_use:
-            self._release_at = self.granted_at + at_least if at_least and self._published[0] == HELD else -math.inf
+            self._release_at = self.granted_at + at_least if at_least and self._published_state[0] == HELD else -math.inf
         self.is_background_release, self.is_in_use = True, False
         self._engine.call(self.step)
 
@@ -203,9 +203,9 @@ class Hold:
             self._cancel_calls()
         if self._is_starting and (machine.has_response or machine.state != WAITING):
             self._is_starting = False
-            cluster.starting.release(self)
+            cluster.start_slots.release(self)
             if machine.state == FAILED and machine.reason == "unreachable":
-                cluster.starting.admit_all()  # Otherwise the queued holds would fail one batch at a time.
+                cluster.start_slots.admit_all()  # Otherwise the queued holds would fail one batch at a time.
         if machine.is_done:
             self._finish()
         else:
@@ -233,7 +233,7 @@ class Hold:
             machine.fail_to_start("a background release is still unconfirmed", now)
             return math.inf
         self._is_starting = True
-        if cluster.starting.try_acquire(self):
+        if cluster.start_slots.try_acquire(self):
             machine.may_start, self._node_offset, self._fields["id"] = True, cluster.first, self._engine.new_id()
             if self._should_wait and not self._notice_task:
                 self._notice_at = now + NOTICE_AFTER_S * 1000
@@ -326,10 +326,10 @@ class Hold:
 
     def _publish(self, now: float) -> None:
         machine = self._machine
-        state, previous = machine.state, self._published[0]
+        state, previous = machine.state, self._published_state[0]
         if state == HELD and previous == WAITING:
             self.granted_at = now
-        self._published = state, machine.local_deadline
+        self._published_state = state, machine.local_deadline
         if state != previous:
             if state != HELD and self._uses_long_polls:
                 self._release_long_poll_slot()

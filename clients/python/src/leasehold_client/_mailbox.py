@@ -15,20 +15,20 @@ class Mailbox:
         self._functions: Deque[Callable[[], object]] = deque()
         self._round = 0
         """Incremented whenever the loop stops polling for functions."""
-        self._woken_in = -1
+        self._last_wake_round = -1
         """The last round in which the loop was woken."""
 
     def put(self, function: Callable[[], object]) -> None:
         """Schedules `function` on the loop. Does nothing if the loop is closed."""
         self._functions.append(function)
         current = self._round
-        if self._woken_in != current:
+        if self._last_wake_round != current:
             try:
                 self.loop.call_soon_threadsafe(self._run)
             except RuntimeError:
                 self._functions.clear()
             else:
-                self._woken_in = current
+                self._last_wake_round = current
 
     def _run(self) -> None:
         functions = self._functions

@@ -44,7 +44,7 @@ def describe_error(error: Exception) -> str:
 
 def format_owners(lock: Mapping[str, object]) -> str:
     """Formats the owners of the holders in a response. Returns an empty string if there are none."""
-    owners = [str(holder.get("owner")) for holder in _objects(lock.get("holders"))]
+    owners = [str(holder.get("owner")) for holder in _json_objects(lock.get("holders"))]
     return ", ".join(owners[:OWNERS_MAX]) + (" and others" if len(owners) > OWNERS_MAX else "")
 
 
@@ -77,7 +77,7 @@ def lock_lost(locks: Sequence[str], reason: str, cause: str = "", note: "str | N
 def _describe_denial(machine: StateMachine, names: str) -> str:
     response = machine.response
     if machine.reason == "deadlock":
-        return f"waiting for {names} would deadlock: {', '.join(map(_describe_cycle_step, _objects(response.get('cycle'))))}"
+        return f"waiting for {names} would deadlock: {', '.join(map(_describe_cycle_step, _json_objects(response.get('cycle'))))}"
     if machine.reason == "timeout":
         ahead = response.get("ahead")
         return f"timed out waiting for {names}" + (f"; {ahead} ahead in the queue" if ahead else "")
@@ -97,5 +97,5 @@ def _describe_cycle_step(step: Mapping[str, object]) -> str:
     return f"{step.get('owner')}{' in ' + actor if actor else ''} waits for {step.get('waits_for')}"
 
 
-def _objects(value: object) -> Sequence[Mapping[str, object]]:
+def _json_objects(value: object) -> Sequence[Mapping[str, object]]:
     return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []

@@ -17,7 +17,7 @@ class TokenFileError(ValueError):
     """The token file is missing or invalid, which may be temporary."""
 
 
-def setting(explicit: Optional[str], variable: str) -> str:
+def resolve_setting(explicit: Optional[str], variable: str) -> str:
     """Returns `explicit` if it is set, or else the environment variable, stripped of the quotes and whitespace that env files leave."""
     return explicit if explicit is not None else _unquote(os.environ.get(variable, ""))
 
@@ -26,9 +26,9 @@ def load_token(explicit: Optional[str]) -> str:
     """Returns `explicit` if it is set, or else the access token from the environment."""
     if explicit is not None:
         return explicit
-    path = setting(None, "LEASEHOLD_TOKEN_FILE")
+    path = resolve_setting(None, "LEASEHOLD_TOKEN_FILE")
     if not path:
-        token = setting(None, "LEASEHOLD_TOKEN")
+        token = resolve_setting(None, "LEASEHOLD_TOKEN")
         # `leasehold lock` uses the same variable to pass a fencing token to its command.
         return token if token.startswith("lht_") else ""
     try:
@@ -42,7 +42,7 @@ def load_token(explicit: Optional[str]) -> str:
 def load_nodes(explicit: Union[str, Sequence[str], None], tls_ca: str, token: str) -> List[Node]:
     """Parses the node addresses from `explicit` or LEASEHOLD_HTTP, and checks that `token` can be sent to them safely."""
     if explicit is None or isinstance(explicit, str):
-        explicit = [explicit or setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{DEFAULT_PORT}"]
+        explicit = [explicit or resolve_setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{DEFAULT_PORT}"]
     addresses = list(explicit) if isinstance(explicit, Iterable) else [explicit]
     if not all(isinstance(address, str) for address in addresses):
         raise TypeError(f"nodes={explicit!r}: expected a string such as '10.0.0.1:{DEFAULT_PORT}', or a list of strings")

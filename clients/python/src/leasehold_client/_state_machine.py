@@ -89,14 +89,14 @@ class StateMachine:
         """The most recent request, if it succeeded. The next request is scheduled relative to it."""
         self.node = 0
         """The node that receives the next request."""
-        self._attempts = self._requests = 0
+        self._attempt_count = self._request_count = 0
         self._release_deadline = now
         self.is_node_responsive = False
         """Whether `node` has responded, and no request has failed since."""
         self.has_response = False
         """Whether any request has succeeded."""
         self._was_interrupted = False
-        self._failures = self._explicit_failures = 0
+        self._failure_count = self._explicit_failure_count = 0
         self._failing_since = math.inf
 
     def next_request(self, now: float) -> Optional[Request]:
@@ -126,9 +126,9 @@ class StateMachine:
         The wait limit applies to queueing. Before the first response, it cuts the first attempt short only if every node has failed
         outright.
         """
-        if self.has_response or self._explicit_failures >= self._nodes:
+        if self.has_response or self._explicit_failure_count >= self._nodes:
             return self._wait_deadline
-        return max(self._wait_deadline, self.started_at + FIRST_ATTEMPT_MS) if self._attempts else math.inf
+        return max(self._wait_deadline, self.started_at + FIRST_ATTEMPT_MS) if self._attempt_count else math.inf
 
     @property
     def _next_send_at(self) -> float:
@@ -148,7 +148,7 @@ class StateMachine:
             if now >= self.local_deadline:
                 self.expire(now)
         elif self.state == WAITING:
-            if now >= self._wait_deadline and self.has_response and not self._failures:
+            if now >= self._wait_deadline and self.has_response and not self._failure_count:
                 self._end(REFUSED, "timeout", now)
             elif now >= self._failing_since + UNREACHABLE_MS or (now >= self._wait_deadline and now >= self._effective_wait_deadline):
                 self._end(FAILED, "unreachable", now)
@@ -196,7 +196,7 @@ class StateMachine:
         if request is not None:
             self._record_failure(request, message, rank, now)
             if request is self.current:
-                self._explicit_failures += 1
+                self._explicit_failure_count += 1
                 self._fail_over(request, now)
 
     def on_interruption(self, number: int, now: float) -> None:
@@ -209,21 +209,21 @@ class StateMachine:
             self._retry_at, self._was_interrupted = now, True
 
     def _new_request(self, now: float) -> Request:
-        self._requests += 1
-        self.started_at = now if self._requests == 1 else self.started_at
+        self._request_count += 1
+        self.started_at = now if self._request_count == 1 else self.started_at
         body: Dict[str, object] = {"id": self._fields.get("id")}
         wait = 0.0
         if self._path == HOLD_PATH:
-            self._attempts += 1
+            self._attempt_count += 1
             self._release_deadline = now + self._ttl
-            body = {**self._fields, "ttl_ms": round(self._ttl), "send": self._attempts}
+            body = {**self._fields, "ttl_ms": round(self._ttl), "send": self._attempt_count}
             if self.tokens:
                 body["token"] = self.tokens[0]
             if self._should_wait or self.tokens:
                 # Long polls go only to a responsive node, so that a hung node is detected quickly.
                 wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if self.is_node_responsive and self.may_long_poll else 0.0
                 body["wait_ms"] = int(wait)
-        request = Request(self._requests, self.node, self._path, body, now, wait, now + wait + self._response_timeout)
+        request = Request(self._request_count, self.node, self._path, body, now, wait, now + wait + self._response_timeout)
         self.current = self.in_flight[request.number] = request
         if len(self.in_flight) > (IN_FLIGHT_MAX if self.may_long_poll else 1):
             del self.in_flight[min(self.in_flight)]
@@ -247,7 +247,7 @@ class StateMachine:
         elif state == "lost":
             self._end(LOST, str(response.get("reason", "unknown")), now, response, release=False)
         elif state == "refused" and self.state == WAITING:
-            self._end(REFUSED, str(response.get("reason", "held")), now, response, release=self._attempts > 1)
+            self._end(REFUSED, str(response.get("reason", "held")), now, response, release=self._attempt_count > 1)
         else:
             return UNEXPECTED_RESPONSE
         return ""
@@ -274,7 +274,7 @@ class StateMachine:
         if self.in_flight:
             self.in_flight = {number: later for number, later in self.in_flight.items() if number > request.number}
         self.node, self.is_node_responsive, self.has_response, self._was_interrupted = request.node, True, True, False
-        self._failures, self._failing_since = 0, math.inf
+        self._failure_count, self._failing_since = 0, math.inf
         self.failure, self._failure_rank = (0, ""), RANK_CONNECTION_ERROR
         if request is self.current:
             self.current, self._last_completed = None, request
@@ -290,9 +290,9 @@ class StateMachine:
         self.current, self._last_completed, self.is_node_responsive = None, None, False
         if self.node == request.node:
             self.node = (request.node + 1) % self._nodes
-        self._failures += 1
+        self._failure_count += 1
         self._failing_since = min(self._failing_since, now)
-        rounds, rest = divmod(self._failures, self._nodes)
+        rounds, rest = divmod(self._failure_count, self._nodes)
         self._retry_at = now if rest else now + min(BACKOFF_MS_MIN * 2.0 ** min(rounds - 1, 10), self._response_timeout)
 
     def _apply_final_error(self, reason: str, response: Mapping[str, object], now: float) -> None:
@@ -300,15 +300,15 @@ class StateMachine:
         if self._path == RELEASE_PATH:
             self._finish(is_removed=False)
         else:
-            self._end(FAILED, reason, now, response, release=self._attempts > 1)
+            self._end(FAILED, reason, now, response, release=self._attempt_count > 1)
 
     def _end(self, state: str, reason: str, now: float, response: Optional[Mapping[str, object]] = None, release: bool = True) -> None:
         self.state, self.reason = state, reason
         if response is not None:
             self.response = response
         self.in_flight.clear()
-        self._path, self.current, self._last_completed, self._retry_at, self._failures = RELEASE_PATH, None, None, now, 0
-        if not release or self._attempts == 0:
+        self._path, self.current, self._last_completed, self._retry_at, self._failure_count = RELEASE_PATH, None, None, now, 0
+        if not release or self._attempt_count == 0:
             self._finish(is_removed=True)
 
     def _finish(self, is_removed: bool) -> None:

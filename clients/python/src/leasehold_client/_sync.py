@@ -41,7 +41,7 @@ class Locks(BaseLocks):
 
     def close(self) -> None:
         """Waits up to 3 s for pending background releases. Held locks and the connections, which clients share, are not affected."""
-        self._flush().wait(RELEASE_S_MAX)
+        self._flush_releases().wait(RELEASE_S_MAX)
 
 
 class Loss(threading.Event):

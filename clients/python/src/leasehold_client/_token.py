@@ -8,7 +8,7 @@ from typing import Callable
 
 class AccessToken:
     def __init__(self, value: str, read: Callable[[], str]) -> None:
-        self.value, self._read = value, read
+        self.value, self._read_token = value, read
 
     def reload(self, rejected: str) -> bool:
         """Rereads the token after a node rejected it, and returns whether there is a different one to try.
@@ -17,5 +17,5 @@ class AccessToken:
         """
         if self.value == rejected:
             with suppress(ValueError):
-                self.value = self._read() or rejected
+                self.value = self._read_token() or rejected
         return self.value != rejected

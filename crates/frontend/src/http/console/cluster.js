@@ -68,13 +68,13 @@ function NodeRow({ node, highestApplied }) {
   h("td", null, node.encryption)));
 }
 export function ClusterView({ cluster }) {
- const { data, at, error } = cluster;
+ const { data, fetchedAt, error } = cluster;
  const highestApplied = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
  const headings = ["Node", "Address", "Peer address", "Role", "Applied", "Lag", "State", "Version", "TLS"];
  return (h("section", { class: "list", "aria-label": "Cluster" },
   h("header", null,
    h("h2", null, "Cluster"),
-   h(StaleNotice, { at: at, error: error })),
+   h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   data?.trouble && h("p", { class: "bad" }, data.trouble),
   data &&
    warnings(data).map((warning) => (h("p", { key: warning, class: "warn" }, warning))),

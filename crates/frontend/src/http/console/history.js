@@ -53,8 +53,8 @@ function Entry({ entry, history, start, end }) {
     h(Text, { of: note }))))));
 }
 function Timeline({ history }) {
- const all = history.entries.map((entry) => phaseTimes(entry, history));
- const [start, end] = [Math.min(...all.map(({ queued }) => queued)), Math.max(...all.map(({ ended }) => ended))];
+ const allTimes = history.entries.map((entry) => phaseTimes(entry, history));
+ const [start, end] = [Math.min(...allTimes.map(({ queued }) => queued)), Math.max(...allTimes.map(({ ended }) => ended))];
  return (h(Fragment, null,
   h("p", { class: "axis" },
    h("small", null, formatTimestamp(start, history.now_unix_ms)),
@@ -68,11 +68,11 @@ function Timeline({ history }) {
 }
 export function LockHistory({ namespace, name }) {
  const [limit, setLimit] = useState(LIMIT);
- const { data, at, error } = usePoll("history", { namespace, name, limit }, POLL_MS);
+ const { data, fetchedAt, error } = usePoll("history", { namespace, name, limit }, POLL_MS);
  return (h("section", { class: "history" },
   h("h3", null,
    "History ",
-   h(StaleNotice, { at: at, error: error })),
+   h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   !data && h(Placeholder, { error: error }),
   data && data.entries.length > 0 && h(Timeline, { history: data }),
   data?.truncated && limit < LIMIT_MAX && (h("button", { type: "button", onClick: () => setLimit(LIMIT_MAX) }, "Show older entries")),

@@ -12,7 +12,7 @@ export function formatMode({ mode, permits, limit }) {
  return mode === "exclusive" ? "" : mode === "permits" ? ` ${permits} of ${limit} permits` : ` ${mode}`;
 }
 export const longestWait = (lock) => Math.max(0, ...lock.waiters.map((waiter) => waiter.waited_ms));
-function HeldBy({ lock, at }) {
+function HeldBy({ lock, fetchedAt }) {
  const first = lock.holders[0];
  if (first) {
   const others = lock.holder_count - 1;
@@ -26,7 +26,7 @@ function HeldBy({ lock, at }) {
   return h("small", null, "not held");
  return (h("small", null,
   "lock delay, ",
-  h(Duration, { ms: lock.delay_left_ms, at: at, isCountdown: true }),
+  h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
   " left"));
 }
 export function LockName({ lock }) {
@@ -35,7 +35,7 @@ export function LockName({ lock }) {
    h(Text, { of: lock.namespace }))),
   h(Text, { of: lock.name })));
 }
-function LockRow({ lock, at, isRemoved, isFirst, root }) {
+function LockRow({ lock, fetchedAt, isRemoved, isFirst, root }) {
  const isOpen = route.value.lock === lock.name && route.value.namespace === lock.namespace;
  const link = href({ namespace: lock.namespace, lock: lock.name });
  const open = (event) => {
@@ -47,10 +47,10 @@ function LockRow({ lock, at, isRemoved, isFirst, root }) {
    h("a", { href: link, "data-row": true, tabIndex: isOpen || isFirst ? 0 : -1 },
     h(LockName, { lock: lock }))),
   h("td", { class: "by" },
-   h(HeldBy, { lock: lock, at: at })),
-  h("td", { class: "n for" }, lock.holders[0] && h(Duration, { ms: lock.holders[0].held_ms, at: at })),
+   h(HeldBy, { lock: lock, fetchedAt: fetchedAt })),
+  h("td", { class: "n for" }, lock.holders[0] && h(Duration, { ms: lock.holders[0].held_ms, at: fetchedAt })),
   h("td", { class: "n count" }, lock.waiter_count || ""),
-  h("td", { class: "n wait" }, isRemoved ? "cleared" : lock.waiter_count > 0 && h(Duration, { ms: longestWait(lock), at: at })),
+  h("td", { class: "n wait" }, isRemoved ? "cleared" : lock.waiter_count > 0 && h(Duration, { ms: longestWait(lock), at: fetchedAt })),
   h("td", { class: "root" }, root && h(Text, { of: root.owner }))));
 }
 export function LockList({ contended }) {
@@ -69,11 +69,11 @@ export function LockList({ contended }) {
   page_token: token ?? "",
  };
  const ownPoll = usePoll("locks", usesSharedPoll ? undefined : request, POLL_MS);
- const { data, at, queryKey, error } = usesSharedPoll ? contended : ownPoll;
+ const { data, fetchedAt, queryKey, error } = usesSharedPoll ? contended : ownPoll;
  const { rows, isOutOfOrder, sort, interactionHandlers } = useStableRows(data?.locks ?? [], lockId, queryKey);
- const waits = useMemo(() => new WaitGraph([{ locks: contended.data?.locks ?? [], at: contended.at }]), [contended.data]);
+ const waits = useMemo(() => new WaitGraph([{ locks: contended.data?.locks ?? [], fetchedAt: contended.fetchedAt }]), [contended.data]);
  const root = (lock) => {
-  const { links } = waits.chain({ lock, at });
+  const { links } = waits.chain({ lock, fetchedAt });
   return links.length > 1 ? links.at(-1).holder : undefined;
  };
  const flag = isAll ? "--all-namespaces" : "--longest-wait";
@@ -81,7 +81,7 @@ export function LockList({ contended }) {
  return (h("section", { class: "list", "aria-label": isContendedView ? "Contended locks" : "All locks" },
   h("header", null,
    h("h2", null, isContendedView ? "Contended locks, longest wait first" : "All locks, by name"),
-   h(StaleNotice, { at: at, error: error }),
+   h(StaleNotice, { fetchedAt: fetchedAt, error: error }),
    h("button", { type: "button", class: isOutOfOrder ? "sort" : "sort none", onClick: sort }, "Re-sort"),
    isContendedView && (h("label", { class: "scope" },
     h("input", { type: "checkbox", checked: isAll, onChange: () => navigate({ scope: isAll ? "" : "all" }) }),
@@ -95,7 +95,7 @@ export function LockList({ contended }) {
      h("th", { scope: "col", class: "n" }, "Waiters"),
      h("th", { scope: "col", class: "n wait" }, "Longest wait"),
      h("th", { scope: "col", class: "root" }, "Blocked by"))),
-   h("tbody", null, rows.map(({ item, isRemoved }, index) => (h(LockRow, { key: lockId(item), lock: item, at: at, isRemoved: isRemoved, isFirst: !index, root: isRemoved ? undefined : root(item) }))))),
+   h("tbody", null, rows.map(({ item, isRemoved }, index) => (h(LockRow, { key: lockId(item), lock: item, fetchedAt: fetchedAt, isRemoved: isRemoved, isFirst: !index, root: isRemoved ? undefined : root(item) }))))),
   !rows.length && h(EmptyList, { isLoaded: !!data, isContendedView: isContendedView, find: find, error: error }),
   h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),
   h(Command, { subcommand: "ls", rest: rest, isClusterWide: isAll })));

@@ -29,7 +29,7 @@ function ExpandableList({ of, count, children }) {
    "Show all ",
    count)))));
 }
-function Queue({ lock, at }) {
+function Queue({ lock, fetchedAt }) {
  const line = (waiter) => (h("li", { key: waiter.position, class: "waiter" },
   h("span", { class: "n" },
    waiter.position,
@@ -39,25 +39,25 @@ function Queue({ lock, at }) {
    h("small", null,
     formatMode(waiter),
     waiter.converts && " upgrading to exclusive")),
-  h(Duration, { ms: waiter.waited_ms, at: at })));
+  h(Duration, { ms: waiter.waited_ms, at: fetchedAt })));
  return (h(Fragment, null,
   h("h3", null, lock.waiter_count ? `Queue (${lock.waiter_count})` : "Queue (empty)"),
   h(ExpandableList, { of: lock.waiters, count: lock.waiter_count }, line)));
 }
-function ForceReleaseOutcome({ result: { from, wasReleased }, lock, at }) {
+function ForceReleaseOutcome({ result: { previousHolder, wasReleased }, lock, fetchedAt, }) {
  const paragraph = useRef(null);
  useLayoutEffect(() => paragraph.current.focus(), []);
- const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(from.token));
+ const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(previousHolder.token));
  return (h("p", { class: "outcome", role: "status", tabIndex: -1, ref: paragraph },
   wasReleased ? "Released from " : "The lock was no longer held by ",
-  h(Text, { of: from.owner }),
+  h(Text, { of: previousHolder.owner }),
   ".",
   " ",
   next ? (h(Fragment, null,
    h(Text, { of: next.owner }),
    " now holds it.")) : lock.delay_left_ms ? (h(Fragment, null,
    "It cannot be acquired for another ",
-   h(Duration, { ms: lock.delay_left_ms, at: at, isCountdown: true }),
+   h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
    " (lock delay).")) : (!lock.holders.length && "It is now free.")));
 }
 function ForceReleaseDialog({ lock, holder, onDone, onClose, }) {
@@ -83,47 +83,47 @@ function ForceReleaseDialog({ lock, holder, onDone, onClose, }) {
     h(Text, { of: next.owner }),
     " is next in the queue.")) : ("The queue is empty, so the lock will be free.")))));
 }
-function LockDetails({ lock, at, contended }) {
+function LockDetails({ lock, fetchedAt, contended }) {
  const [selected, select] = useState();
  const [result, setResult] = useState();
- const renewed = useRenewals(lock.holders, at);
+ const lastRenewalOf = useRenewals(lock.holders, fetchedAt);
  const { last_lost: lost } = lock;
  const done = (wasReleased) => {
-  setResult({ from: selected, wasReleased });
+  setResult({ previousHolder: selected, wasReleased });
   refreshAll();
  };
  return (h(Fragment, null,
-  result && h(ForceReleaseOutcome, { key: result.from.token, result: result, lock: lock, at: at }),
+  result && h(ForceReleaseOutcome, { key: result.previousHolder.token, result: result, lock: lock, fetchedAt: fetchedAt }),
   h("div", { key: result && lock.holders[0]?.token },
    h(NonShrinkingSection, null,
     lock.delay_left_ms > 0 && (h("p", { class: "warn" },
      "Cannot be acquired for another ",
-     h(Duration, { ms: lock.delay_left_ms, at: at, isCountdown: true }),
+     h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
      " (lock delay).")),
     !lock.holders.length && !lock.delay_left_ms && h("p", null, "Not held."),
-    h(ExpandableList, { of: lock.holders, count: lock.holder_count }, (holder) => (h(HolderCard, { key: holder.token, holder: holder, at: at, renewed: renewed(holder), onForceRelease: () => select(holder) })))),
-   h(NonShrinkingSection, null, lock.waiter_count > 0 && h(BlockingChain, { start: { lock, at }, contended: contended })),
+    h(ExpandableList, { of: lock.holders, count: lock.holder_count }, (holder) => (h(HolderCard, { key: holder.token, holder: holder, fetchedAt: fetchedAt, lastRenewal: lastRenewalOf(holder), onForceRelease: () => select(holder) })))),
+   h(NonShrinkingSection, null, lock.waiter_count > 0 && h(BlockingChain, { start: { lock, fetchedAt }, contended: contended })),
    h(NonShrinkingSection, null,
-    h(Queue, { lock: lock, at: at })),
+    h(Queue, { lock: lock, fetchedAt: fetchedAt })),
    lost && (h("p", { class: "dim before" },
     "Previous holder: token ",
     lost.token,
     ", ",
     describeEndReason(lost.reason),
     " ",
-    h(Duration, { ms: lost.ago_ms, at: at }),
+    h(Duration, { ms: lost.ago_ms, at: fetchedAt }),
     " ago",
     lost.note && (h("q", null,
      h(Text, { of: lost.note })))))),
   selected && h(ForceReleaseDialog, { lock: lock, holder: selected, onDone: done, onClose: () => select(undefined) })));
 }
 export function LockPanel({ namespace, name, contended }) {
- const { data, at, error, refresh } = usePoll("lock", { namespace, name }, POLL_MS);
+ const { data, fetchedAt, error, refresh } = usePoll("lock", { namespace, name }, POLL_MS);
  const [listed] = useState({
   lock: contended.data?.locks.find((lock) => lock.namespace === namespace && lock.name === name),
-  at: contended.at,
+  fetchedAt: contended.fetchedAt,
  });
- const shown = data ? { lock: data, at } : listed;
+ const shown = data ? { lock: data, fetchedAt } : listed;
  const title = useRef(null);
  useLayoutEffect(() => title.current.focus({ preventScroll: true }), []);
  return (h("aside", { class: "panel", "aria-labelledby": "lock" },
@@ -131,8 +131,8 @@ export function LockPanel({ namespace, name, contended }) {
    h("h2", { id: "lock", tabIndex: -1, ref: title },
     h(Text, { of: name })),
    h("a", { class: "close", href: href({ lock: "" }), "aria-label": "Close" }, "\u00D7")),
-  h(StaleNotice, { at: shown.lock ? shown.at : 0, error: error }),
-  shown.lock ? h(LockDetails, { lock: shown.lock, at: shown.at, contended: contended }) : h(Placeholder, { error: error }),
+  h(StaleNotice, { fetchedAt: shown.lock ? shown.fetchedAt : 0, error: error }),
+  shown.lock ? h(LockDetails, { lock: shown.lock, fetchedAt: shown.fetchedAt, contended: contended }) : h(Placeholder, { error: error }),
   shown.lock && h(LockHistory, { namespace: namespace, name: name }),
   shown.lock && h(Events, { namespace: namespace, name: name, onEvent: refresh }),
   h(Command, { subcommand: "get", rest: shellOperands(name) })));

@@ -17,7 +17,7 @@ function describeError(error) {
 export function usePoll(path, body, intervalMs) {
  const key = body ? JSON.stringify(body) : "";
  const token = readCredential.use();
- const [state, setState] = useState({ key, at: 0 });
+ const [state, setState] = useState({ key, fetchedAt: 0 });
  const refresh = useRef(() => { });
  useEffect(() => {
   if (!key)
@@ -41,7 +41,7 @@ export function usePoll(path, body, intervalMs) {
     const data = await call(path, request, token, controller.signal);
     if (isObsolete())
      return;
-    setState({ key, data, at: performance.now() });
+    setState({ key, data, fetchedAt: performance.now() });
     if (request.namespace)
      rememberNamespace(request.namespace);
     if (failures)
@@ -56,7 +56,7 @@ export function usePoll(path, body, intervalMs) {
     if (needsSignIn)
      signInReason.value = error.message;
     const message = needsSignIn ? "sign-in required" : describeError(error);
-    setState((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
+    setState((before) => ({ ...(before.key === key ? before : { key, fetchedAt: 0 }), error: message }));
     delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
    }
    finally {
@@ -73,6 +73,6 @@ export function usePoll(path, body, intervalMs) {
    refreshEvents.removeEventListener("refresh", poll);
   };
  }, [path, key, intervalMs, token]);
- const { data, at, error } = state.key === key ? state : { key, at: 0 };
- return { data, at, queryKey: key, error, refresh: () => refresh.current() };
+ const { data, fetchedAt, error } = state.key === key ? state : { key, fetchedAt: 0 };
+ return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
 }

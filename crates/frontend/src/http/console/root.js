@@ -36,7 +36,7 @@ export function BlockingChain({ start, contended }) {
       h(HeldLock, { link: link, isOpen: !index }),
       isRoot && link.holder && (h(Fragment, null,
        " for ",
-       h(Duration, { ms: link.holder.held_ms, at: link.at }))),
+       h(Duration, { ms: link.holder.held_ms, at: link.fetchedAt }))),
       !isRoot && (link.isMatchedByOwner ? "; a client with the same owner name is blocked by" : " and is blocked by"))));
    })),
   isCycle && h("p", { class: "bad" }, "Deadlock. Force-release one of these locks to break it."),
@@ -46,11 +46,11 @@ export function BlockingChain({ start, contended }) {
 export function TopBlockers({ contended }) {
  const current = route.use();
  const roots = useMemo(() => {
-  const pages = [{ locks: contended.data?.locks ?? [], at: contended.at }];
+  const pages = [{ locks: contended.data?.locks ?? [], fetchedAt: contended.fetchedAt }];
   const waits = new WaitGraph(pages);
   const found = new Map();
   for (const lock of pages[0].locks) {
-   const link = waits.chain({ lock, at: contended.at }).links.at(-1);
+   const link = waits.chain({ lock, fetchedAt: contended.fetchedAt }).links.at(-1);
    if (!link.holder)
     continue;
    const root = found.get(link.holder.token) ?? { link, waiting: 0 };

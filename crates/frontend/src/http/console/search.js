@@ -24,14 +24,14 @@ export function useChain(start, contended) {
    while (token !== null && pages.length < PAGES_MAX) {
     const request = { ...namespaces, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
     const page = await call("locks", request, readCredential.value, controller.signal);
-    pages.push({ locks: page.locks, at: performance.now() });
+    pages.push({ locks: page.locks, fetchedAt: performance.now() });
     token = page.next_page_token || null;
    }
-   const { lock, at } = latest.current;
-   const { links } = new WaitGraph([{ locks: [lock], at }, ...pages]).chain(latest.current);
+   const { lock, fetchedAt } = latest.current;
+   const { links } = new WaitGraph([{ locks: [lock], fetchedAt }, ...pages]).chain(latest.current);
    if (controller.signal.aborted)
     return startedAt;
-   setFound({ startId, pages: links.slice(1).map(({ lock, at }) => ({ locks: [lock], at })), isComplete: token === null });
+   setFound({ startId, pages: links.slice(1).map(({ lock, fetchedAt }) => ({ locks: [lock], fetchedAt })), isComplete: token === null });
    return startedAt;
   };
   const repeat = async () => {
@@ -48,8 +48,8 @@ export function useChain(start, contended) {
  }, [namespaces.namespace, startId, hasMore]);
  const searched = hasMore && found?.startId === startId ? found : undefined;
  const waits = useMemo(() => {
-  const first = { locks: contended.data?.locks ?? [], at: contended.at };
-  return new WaitGraph([{ locks: [start.lock], at: start.at }, first, ...(searched?.pages ?? [])]);
+  const first = { locks: contended.data?.locks ?? [], fetchedAt: contended.fetchedAt };
+  return new WaitGraph([{ locks: [start.lock], fetchedAt: start.fetchedAt }, first, ...(searched?.pages ?? [])]);
  }, [start.lock, contended.data, searched]);
  return { ...waits.chain(start), isComplete: hasMore ? searched?.isComplete : true };
 }

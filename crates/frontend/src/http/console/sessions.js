@@ -11,7 +11,7 @@ import { pluralize } from "./words.js";
 const POLL_MS = 5_000;
 const COLLAPSED_COUNT = 3;
 const key = ({ session, grants, owner, metadata }) => session || (grants[0]?.token ?? `${owner}\n${metadata}`);
-function SessionRow({ session, at, isRemoved, onClose }) {
+function SessionRow({ session, fetchedAt, isRemoved, onClose, }) {
  const [isExpanded, setExpanded] = useState(false);
  const { grants, grant_count, wait_count } = session;
  const shown = isExpanded ? grants : grants.slice(0, COLLAPSED_COUNT);
@@ -34,8 +34,8 @@ function SessionRow({ session, at, isRemoved, onClose }) {
     " more")),
    wait_count > 0 && h("small", null, pluralize(wait_count, "queued request"))),
   h("td", { class: "n for" },
-   h(Duration, { ms: session.open_ms, at: at })),
-  h("td", { class: "n for" }, isRemoved ? "ended" : h(Duration, { ms: session.left_ms, at: at, isCountdown: true })),
+   h(Duration, { ms: session.open_ms, at: fetchedAt })),
+  h("td", { class: "n for" }, isRemoved ? "ended" : h(Duration, { ms: session.left_ms, at: fetchedAt, isCountdown: true })),
   h("td", { class: "n" },
    h("button", { type: "button", "data-row": true, disabled: isRemoved, onClick: onClose }, "Close\u2026"))));
 }
@@ -43,7 +43,7 @@ export function SessionsView() {
  const { namespace } = route.use();
  const [pages, setPages] = useState([]);
  const request = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
- const { data, at, queryKey, error, refresh } = usePoll("sessions", request, POLL_MS);
+ const { data, fetchedAt, queryKey, error, refresh } = usePoll("sessions", request, POLL_MS);
  const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
  const [selected, select] = useState();
  const [closed, setClosed] = useState();
@@ -61,7 +61,7 @@ export function SessionsView() {
  return (h("section", { class: "list", "aria-label": "Sessions" },
   h("header", null,
    h("h2", null, "Sessions and their locks"),
-   h(StaleNotice, { at: at, error: error })),
+   h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   h("p", { class: "outcome", role: "status" }, closed && (h(Fragment, null,
    "Closed the session of ",
    h(Text, { of: closed.owner }),
@@ -76,7 +76,7 @@ export function SessionsView() {
      h("th", { scope: "col", class: "n for" }, "Open for"),
      h("th", { scope: "col", class: "n for" }, "Expires in"),
      h("td", null))),
-   h("tbody", null, rows.map(({ item, isRemoved }) => (h(SessionRow, { key: key(item), session: item, at: at, isRemoved: isRemoved, onClose: () => close(item) }))))),
+   h("tbody", null, rows.map(({ item, isRemoved }) => (h(SessionRow, { key: key(item), session: item, fetchedAt: fetchedAt, isRemoved: isRemoved, onClose: () => close(item) }))))),
   !data && h(Placeholder, { error: error }),
   data && !rows.length && h("p", { class: "empty" }, "No open sessions. HTTP and Redis clients hold locks without a session."),
   h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),

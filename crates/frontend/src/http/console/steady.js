@@ -23,7 +23,7 @@ export function useStableRows(items, keyOf, queryKey) {
  };
  return {
   rows,
-  isOutOfOrder: rows.length !== items.length || rows.some(({ item }, at) => item !== items[at]),
+  isOutOfOrder: rows.length !== items.length || rows.some(({ item }, index) => item !== items[index]),
   sort: () => {
    shown.current.queryKey = "";
    rerender((count) => count + 1);

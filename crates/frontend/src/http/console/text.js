@@ -6,8 +6,8 @@ export function Text({ of: text }) {
  const shown = escapeInvisible(text);
  return (h("bdi", { dir: "auto", title: shown }, shown));
 }
-const ticks = new Set();
-setInterval(() => document.hidden || ticks.forEach((tick) => tick()), 1_000);
+const tickListeners = new Set();
+setInterval(() => document.hidden || tickListeners.forEach((tick) => tick()), 1_000);
 const EXTRAPOLATION_MS_MAX = 10_000;
 export function Duration({ ms, at, isCountdown, isLocal }) {
  const element = useRef(null);
@@ -19,20 +19,20 @@ export function Duration({ ms, at, isCountdown, isLocal }) {
     element.current.textContent = text;
   };
   tick();
-  ticks.add(tick);
-  return () => void ticks.delete(tick);
+  tickListeners.add(tick);
+  return () => void tickListeners.delete(tick);
  }, [ms, at, isCountdown]);
  return h("span", { class: "span", ref: element });
 }
-export function StaleNotice({ at, error }) {
+export function StaleNotice({ fetchedAt, error }) {
  const [, rerender] = useState(0);
  useLayoutEffect(() => {
   const tick = () => rerender((count) => count + 1);
-  ticks.add(tick);
-  return () => void ticks.delete(tick);
+  tickListeners.add(tick);
+  return () => void tickListeners.delete(tick);
  }, []);
- const age = performance.now() - at;
- const isStale = at > 0 && (error || age > 2 * EXTRAPOLATION_MS_MAX);
+ const age = performance.now() - fetchedAt;
+ const isStale = fetchedAt > 0 && (error || age > 2 * EXTRAPOLATION_MS_MAX);
  return h("span", { class: "age" }, isStale ? `Last updated ${formatDuration(age)} ago${error ? `: ${error}` : ""}` : "");
 }
 export function Placeholder({ error }) {

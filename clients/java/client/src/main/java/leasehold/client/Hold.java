@@ -32,10 +32,10 @@ final class Hold {
      * The parameters of a hold.
      *
      * @param fields the fields that every request shares, including the id
-     * @param waits true to queue for the locks, false for a try-lock
+     * @param shouldWait true to queue for the locks, false for a try-lock
      * @param deadline when to stop waiting, or {@link #NEVER}
      */
-    record Spec(Map<String, Object> fields, long ttl, boolean waits, long deadline) {}
+    record Spec(Map<String, Object> fields, long ttl, boolean shouldWait, long deadline) {}
 
     /**
      * A request to send now.
@@ -403,7 +403,7 @@ final class Hold {
             if (!tokens.isEmpty()) {
                 body.put("token", tokens.get(0));
             }
-            if (spec.waits() || !tokens.isEmpty()) {
+            if (spec.shouldWait() || !tokens.isEmpty()) {
                 wait = rotation.isResponsive() && mayLongPoll && !isReleasing ? pollInterval() : 0;
                 body.put("wait_ms", NANOSECONDS.toMillis(wait));
             }

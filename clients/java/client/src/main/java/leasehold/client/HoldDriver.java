@@ -36,7 +36,7 @@ final class HoldDriver {
     private final Map<String, Object> fields;
     private final List<String> names;
     private final long ttl;
-    private final boolean waits;
+    private final boolean shouldWait;
     private final long deadline;
     private final Thread holderThread;
     private final CompletableFuture<Void> settled = new CompletableFuture<>();
@@ -45,7 +45,7 @@ final class HoldDriver {
     private final Interrupter interrupter = new Interrupter();
 
     private volatile HoldStatus status = HoldStatus.INITIAL;
-    private volatile boolean isNeeded = true;
+    private volatile boolean isLockNeeded = true;
     private volatile boolean isExpired;
     private volatile boolean isAbandoned;
     private volatile boolean suppressesResult;
@@ -91,8 +91,8 @@ final class HoldDriver {
         this.names = names;
         this.ttl = ttl;
         this.holderThread = holderThread;
-        waits = timeout > 0;
-        deadline = Math.min(engine.clock.now() + (waits ? timeout : Hold.FIRST_ATTEMPT_TIMEOUT), Hold.NEVER);
+        shouldWait = timeout > 0;
+        deadline = Math.min(engine.clock.now() + (shouldWait ? timeout : Hold.FIRST_ATTEMPT_TIMEOUT), Hold.NEVER);
         timer = engine.loop.newTimer(this::step);
         createHold();
         if (!engine.add(this, timeout == Hold.NEVER, this::start)) {
@@ -162,7 +162,7 @@ final class HoldDriver {
         if (isAbandoned && !snapshot.tokens().isEmpty()) {
             return snapshot.withState(State.LOST, "released");
         }
-        return !isNeeded && (snapshot.state() == State.WAITING || snapshot.state() == State.HELD)
+        return !isLockNeeded && (snapshot.state() == State.WAITING || snapshot.state() == State.HELD)
                 ? snapshot.withState(State.RELEASED, "released")
                 : snapshot;
     }
@@ -173,7 +173,7 @@ final class HoldDriver {
 
     /** Returns whether the application holds the locks and has neither released them nor observed their expiry. */
     boolean isInUse() {
-        return isNeeded && !isExpired && status.state() == State.HELD;
+        return isLockNeeded && !isExpired && status.state() == State.HELD;
     }
 
     boolean isWaiting() {
@@ -197,7 +197,7 @@ final class HoldDriver {
      */
     void release(long delay) {
         releaseDelay = delay;
-        isNeeded = false;
+        isLockNeeded = false;
         wake();
     }
 
@@ -229,7 +229,7 @@ final class HoldDriver {
 
     /** Releases the locks even if they are still in use, and reports the loss to the holder. */
     void abandon() {
-        if (isNeeded) {
+        if (isLockNeeded) {
             isAbandoned = true;
             release(0);
             if (!status.tokens().isEmpty()) {
@@ -247,7 +247,9 @@ final class HoldDriver {
         var requestFields = new HashMap<>(fields);
         requestFields.put("id", HexFormat.of().formatHex(Entropy.bytes(16)));
         hold = new Hold(
-                new Hold.Spec(requestFields, ttl, waits, deadline), engine.cluster.nodes.size(), engine.clock.now());
+                new Hold.Spec(requestFields, ttl, shouldWait, deadline),
+                engine.cluster.nodes.size(),
+                engine.clock.now());
     }
 
     private void start() {
@@ -273,7 +275,7 @@ final class HoldDriver {
 
     private void advance() {
         long now = applyUserEvents();
-        if (isNeeded
+        if (isLockNeeded
                 && hold.state() == State.LOST
                 && hold.tokens().isEmpty()
                 && REQUEUE_REASONS.contains(hold.reason())) {
@@ -312,9 +314,9 @@ final class HoldDriver {
         long now = engine.clock.now();
         if (isExpired) {
             hold.expire(now);
-        } else if (!isNeeded && releaseDelay > 0) {
+        } else if (!isLockNeeded && releaseDelay > 0) {
             hold.releaseAfter(releaseDelay, now);
-        } else if (!isNeeded) {
+        } else if (!isLockNeeded) {
             hold.release(now);
         }
         return now;

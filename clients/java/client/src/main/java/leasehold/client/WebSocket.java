@@ -116,7 +116,7 @@ final class WebSocket {
         }
         if (head.status() != 101
                 || !head.fieldContains("upgrade", "websocket")
-                || !head.field("sec-websocket-accept").equals(acceptFor(key))) {
+                || !head.field("sec-websocket-accept").equals(acceptKey(key))) {
             throw new ProtocolException("the upgrade to a WebSocket failed (HTTP " + head.status() + ")");
         }
     }
@@ -133,7 +133,7 @@ final class WebSocket {
         return HttpHead.read(connection.in());
     }
 
-    static String acceptFor(String key) {
+    static String acceptKey(String key) {
         try {
             var digest = MessageDigest.getInstance("SHA-1").digest((key + ACCEPT_SUFFIX).getBytes(ISO_8859_1));
             return Base64.getEncoder().encodeToString(digest);

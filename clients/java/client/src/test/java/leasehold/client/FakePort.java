@@ -129,7 +129,7 @@ final class FakePort {
     private void serveWebSocket(Socket socket, DataInputStream in, Map<String, String> fields) throws IOException {
         webSockets.add(socket);
         var head = "HTTP/1.1 101 \r\nUpgrade: websocket\r\nConnection: upgrade\r\nSec-WebSocket-Accept: "
-                + WebSocket.acceptFor(fields.get("sec-websocket-key")) + "\r\n\r\n";
+                + WebSocket.acceptKey(fields.get("sec-websocket-key")) + "\r\n\r\n";
         socket.getOutputStream().write(head.getBytes(ISO_8859_1));
         sendMessage(socket, "");
         while (true) {

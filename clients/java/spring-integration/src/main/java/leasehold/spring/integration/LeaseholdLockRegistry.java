@@ -23,7 +23,7 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
     /** Weak references to the locks, by name. Aggregators use one lock per group, so unused locks must be collected. */
     private final Map<String, Entry> entries = new HashMap<>();
 
-    private final ReferenceQueue<RegistryLock> collected = new ReferenceQueue<>();
+    private final ReferenceQueue<RegistryLock> staleEntries = new ReferenceQueue<>();
     /** Strong references to the held locks, because code may call {@link #obtain} again to unlock one. */
     private final Set<RegistryLock> locked = new HashSet<>();
 
@@ -43,7 +43,7 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
         if (!(lockKey instanceof CharSequence || lockKey instanceof Number || lockKey instanceof UUID)) {
             throw new IllegalArgumentException("a lock key must be a string, a number or a UUID, not " + lockKey);
         }
-        for (var stale = (Entry) collected.poll(); stale != null; stale = (Entry) collected.poll()) {
+        for (var stale = (Entry) staleEntries.poll(); stale != null; stale = (Entry) staleEntries.poll()) {
             entries.remove(stale.name, stale);
         }
         var name = prefix + lockKey;
@@ -51,7 +51,7 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
         var lock = entry == null ? null : entry.get();
         if (lock == null) {
             lock = new RegistryLock(this, locks.exclusive(name));
-            entries.put(name, new Entry(name, lock, collected));
+            entries.put(name, new Entry(name, lock, staleEntries));
         }
         return lock;
     }
@@ -67,8 +67,8 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
     private static final class Entry extends WeakReference<RegistryLock> {
         private final String name;
 
-        Entry(String name, RegistryLock lock, ReferenceQueue<RegistryLock> collected) {
-            super(lock, collected);
+        Entry(String name, RegistryLock lock, ReferenceQueue<RegistryLock> staleEntries) {
+            super(lock, staleEntries);
             this.name = name;
         }
     }

@@ -36,7 +36,7 @@ final class RegistryLock implements Lock {
     public void lock() {
         localLock.lock();
         try {
-            if (!enter(request::acquireUninterruptibly)) {
+            if (!acquireClusterLock(request::acquireUninterruptibly)) {
                 lost.lock().check();
             }
         } catch (InterruptedException impossible) {
@@ -47,7 +47,7 @@ final class RegistryLock implements Lock {
     @Override
     public void lockInterruptibly() throws InterruptedException {
         localLock.lockInterruptibly();
-        if (!enter(request::acquire)) {
+        if (!acquireClusterLock(request::acquire)) {
             lost.lock().check();
         }
     }
@@ -55,7 +55,7 @@ final class RegistryLock implements Lock {
     @Override
     public boolean tryLock() {
         try {
-            return localLock.tryLock() && enter(() -> lockOrNull(request.tryAcquire()));
+            return localLock.tryLock() && acquireClusterLock(() -> lockOrNull(request.tryAcquire()));
         } catch (InterruptedException impossible) {
             throw new AssertionError(impossible);
         }
@@ -65,7 +65,8 @@ final class RegistryLock implements Lock {
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
         long deadline = System.nanoTime() + unit.toNanos(time);
         return localLock.tryLock(time, unit)
-                && enter(() -> lockOrNull(request.tryAcquire(Duration.ofNanos(deadline - System.nanoTime()))));
+                && acquireClusterLock(
+                        () -> lockOrNull(request.tryAcquire(Duration.ofNanos(deadline - System.nanoTime()))));
     }
 
     @Override
@@ -99,7 +100,7 @@ final class RegistryLock implements Lock {
     }
 
     /** Acquires the distributed lock for a thread that holds {@link #localLock}. Releases the local lock on failure. */
-    private boolean enter(Acquirer acquirer) throws InterruptedException {
+    private boolean acquireClusterLock(Acquirer acquirer) throws InterruptedException {
         if (held == null) {
             try {
                 held = acquirer.get();
