@@ -123,14 +123,11 @@ impl TypedValueParser for FileValueParser {
 
     fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<FileContents, clap::Error> {
         let path = PathBuf::from(value);
-        match self.0(&path) {
-            Ok(content) => Ok(FileContents { path, content }),
-            Err(why) => {
-                let flag = flag.and_then(Arg::get_long).unwrap_or_default();
-                let problem = format!("--{flag}: {} {why}", display_path(&path));
-                Err(command.clone().error(ErrorKind::ValueValidation, problem))
-            }
-        }
+        let content = self.0(&path).map_err(|why| {
+            let flag = flag.and_then(Arg::get_long).unwrap_or_default();
+            command.clone().error(ErrorKind::ValueValidation, format!("--{flag}: {} {why}", display_path(&path)))
+        })?;
+        Ok(FileContents { path, content })
     }
 }
 

@@ -3,7 +3,6 @@
 //! Functions that connect return boxed futures. An `async fn` is compiled again in every crate that awaits it, whereas
 //! a boxed future is compiled only in this one.
 
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -53,11 +52,9 @@ pub fn connect_with_options(
 
 /// Fetches the cluster status. Returns `None` if this process has not tried to connect yet.
 async fn fetch_status() -> Option<Result<StatusResponse, Error>> {
-    let options = ClientOptions {
-        connect_timeout: DIAGNOSIS_TIMEOUT,
-        call_timeout: DIAGNOSIS_TIMEOUT,
-        ..CLIENT_OPTIONS.get()?.clone()
-    };
+    let mut options = CLIENT_OPTIONS.get()?.clone();
+    options.connect_timeout = DIAGNOSIS_TIMEOUT;
+    options.call_timeout = DIAGNOSIS_TIMEOUT;
     Some(cluster_status(&options).await)
 }
 
@@ -81,8 +78,7 @@ pub async fn warn_if_slow() -> Result<Exit, Failure> {
         print_notice(&format!("leasehold: {reason}. Still trying{timeout_suffix}"));
         broken_pipe::mark_wait_reported();
     }
-    let never: Infallible = std::future::pending().await;
-    match never {}
+    std::future::pending().await
 }
 
 /// If the failure is due to unavailability, adds the reason that the cluster reports.
@@ -99,7 +95,7 @@ pub fn add_unavailable_reason(failure: Failure) -> BoxFuture<'static, Failure> {
             Failure { message: format!("outcome unknown, it may have been applied: {reason}"), ..failure }
         } else {
             // Either the outcome is known, or the cluster was never bootstrapped and cannot have applied anything.
-            Failure::new(failure.exit, format!("unavailable: {reason}; nothing was changed"))
+            Failure::unavailable(format!("{reason}; nothing was changed"))
         }
     })
 }
@@ -124,7 +120,7 @@ fn to_failure(endpoints: &[String], error: Error) -> Failure {
             Failure::usage(format!("{}: {problem}", if from_env { ENDPOINTS_VARIABLE } else { "--endpoints" }))
         }
         Error::Unavailable { message } if from_env => {
-            Failure::new(Exit::Unavailable, format!("unavailable: {message} (from {ENDPOINTS_VARIABLE})"))
+            Failure::unavailable(format!("{message} (from {ENDPOINTS_VARIABLE})"))
         }
         error => error.into(),
     }
@@ -161,9 +157,7 @@ async fn probe_endpoint(endpoint: &str) -> Option<ProbeError> {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Some(ProbeError::ConnectionRefused),
         // While a machine is booting, the name server may not respond yet. That is a different error from an unknown
         // host.
-        Ok(Err(error)) => {
-            (ResolveError::find(&error) == Some(ResolveError::Unknown)).then_some(ProbeError::UnknownHost)
-        }
+        Ok(Err(error)) if ResolveError::find(&error) == Some(ResolveError::Unknown) => Some(ProbeError::UnknownHost),
         _ => None,
     }
 }
@@ -172,18 +166,13 @@ async fn probe_endpoint(endpoint: &str) -> Option<ProbeError> {
 async fn failure_if_unreachable(endpoints: &[String]) -> Option<Failure> {
     let probe_errors = join_all(endpoints.iter().map(|endpoint| probe_endpoint(endpoint))).await;
     let probe_errors: Vec<ProbeError> = probe_errors.into_iter().collect::<Option<_>>()?;
-    let endpoints_with = |kind| {
+    let describe = |kind, cause: &str| {
         let matching = endpoints.iter().zip(&probe_errors).filter(|(_, found)| **found == kind);
-        matching.map(|(endpoint, _)| endpoint.as_str()).collect::<Vec<_>>().join(" or ")
+        let list = matching.map(|(endpoint, _)| endpoint.as_str()).collect::<Vec<_>>().join(" or ");
+        (!list.is_empty()).then(|| format!("{cause} {list}"))
     };
-    let (refused, unknown) = (endpoints_with(ProbeError::ConnectionRefused), endpoints_with(ProbeError::UnknownHost));
-    let mut causes = Vec::new();
-    if !refused.is_empty() {
-        causes.push(format!("connection refused by {refused}"));
-    }
-    if !unknown.is_empty() {
-        causes.push(format!("cannot resolve {unknown}"));
-    }
+    let refused = describe(ProbeError::ConnectionRefused, "connection refused by");
+    let causes: Vec<_> = refused.into_iter().chain(describe(ProbeError::UnknownHost, "cannot resolve")).collect();
     let hint = if is_from_env(endpoints) {
         " (from LEASEHOLD_ENDPOINTS): check that the cluster is running, set --endpoints, or unset the variable"
     } else if endpoints == [ENDPOINT_DEFAULT] {
@@ -191,5 +180,5 @@ async fn failure_if_unreachable(endpoints: &[String]) -> Option<Failure> {
     } else {
         ": check that the cluster is running, or set --endpoints to use another"
     };
-    Some(Failure::new(Exit::Unavailable, format!("unavailable: {}{hint}", causes.join(", and "))))
+    Some(Failure::unavailable(format!("{}{hint}", causes.join(", and "))))
 }

@@ -1,6 +1,6 @@
 //! Exit codes, and the mapping from errors to exit codes.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -71,6 +71,11 @@ impl Failure {
 
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
+    }
+
+    /// Returns an [`Exit::Unavailable`] failure, with `unavailable: ` before the message.
+    pub fn unavailable(problem: impl Display) -> Self {
+        Self::new(Exit::Unavailable, format!("unavailable: {problem}"))
     }
 
     pub fn internal(message: impl Into<String>) -> Self {

@@ -2,7 +2,7 @@
 //! temporary data directory.
 
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -93,18 +93,11 @@ impl LocalCluster {
         let default_listeners =
             if options.prefer_default_ports { bind_default_ports(count, ports_per_node).ok() } else { None };
         // Keep all listeners open at the same time, so that the ports are distinct.
-        let bind_free_ports = || {
-            (0..count * u64::from(ports_per_node))
-                .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
-                .collect::<io::Result<Vec<_>>>()
-        };
-        let listeners =
-            default_listeners.map_or_else(bind_free_ports, Ok).map_err(|error| failed("no free port", error))?;
-        let addresses = listeners
-            .iter()
-            .map(|listener| listener.local_addr().map(|address| address.to_string()))
-            .collect::<io::Result<Vec<_>>>()
-            .map_err(|error| failed("no free port", error))?;
+        let any_ports = (0..count * u64::from(ports_per_node)).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
+        let no_port = |error| failed("no free port", error);
+        let listeners = default_listeners.map_or_else(|| any_ports.collect(), Ok).map_err(no_port)?;
+        let addresses = listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string()));
+        let addresses = addresses.collect::<io::Result<Vec<_>>>().map_err(no_port)?;
         let node = |(id, addresses): (u64, &[String])| {
             let [client, peer, http, redis @ ..] = addresses else { return None };
             let (client, peer, http) = (client.clone(), peer.clone(), http.clone());
@@ -142,7 +135,7 @@ impl LocalCluster {
     pub fn start(&mut self, id: u64) -> Result<(), Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot start node {id}: {error}"));
         let peers: Vec<String> = self.nodes.iter().map(|node| format!("{}={}", node.id, node.addresses.peer)).collect();
-        let log = self.open_log(id).map_err(failed)?;
+        let log = OpenOptions::new().create(true).append(true).open(self.log_path(id)).map_err(failed)?;
         let data_dir = self.dir.path().join(format!("node-{id}"));
         let (program, flags) = (self.program.clone(), self.flags.clone());
         let node = self.node(id)?;
@@ -153,9 +146,7 @@ impl LocalCluster {
         let Addresses { client, peer, http, redis } = &node.addresses;
         let redis = redis.iter().flat_map(|redis| ["--redis-listen", redis]);
         let process = command
-            .arg("serve")
-            .args(["--node-id", &id.to_string()])
-            .arg("--data-dir")
+            .args(["serve", "--node-id", &id.to_string(), "--data-dir"])
             .arg(data_dir)
             .args(["--listen", client, "--peer-listen", peer, "--http-listen", http])
             .args(redis)
@@ -194,10 +185,6 @@ impl LocalCluster {
 
     fn log_path(&self, id: u64) -> PathBuf {
         self.dir.path().join(format!("node-{id}.log"))
-    }
-
-    fn open_log(&self, id: u64) -> io::Result<File> {
-        OpenOptions::new().create(true).append(true).open(self.log_path(id))
     }
 
     fn node(&mut self, id: u64) -> Result<&mut Node, Failure> {
@@ -243,7 +230,6 @@ impl LocalCluster {
 
     /// Keeps the directory for debugging instead of deleting it, and returns its path.
     pub fn keep_dir(self) -> PathBuf {
-        let Self { dir, .. } = self;
-        dir.keep()
+        self.dir.keep()
     }
 }

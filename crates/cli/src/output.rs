@@ -151,12 +151,8 @@ pub fn printable(text: &str) -> String {
 pub fn format_value(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) => text.to_owned(),
-        Err(_) => format!("0x{}", hex(value)),
+        Err(_) => format!("0x{}", value.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Formats a duration for display, truncated to milliseconds.

@@ -84,10 +84,9 @@ impl Signals {
     /// Waits for the next signal. This method is cancel safe.
     pub async fn next(&mut self) -> Signal {
         poll_fn(|context| {
-            let arrived = self
-                .0
-                .iter_mut()
-                .find_map(|(signal, listener)| listener.poll_recv(context).is_ready().then_some(*signal));
+            let mut listeners = self.0.iter_mut();
+            let arrived =
+                listeners.find_map(|(signal, stream)| stream.poll_recv(context).is_ready().then_some(*signal));
             arrived.map_or(Poll::Pending, Poll::Ready)
         })
         .await
@@ -97,15 +96,12 @@ impl Signals {
 /// Runs `request` to completion, unless a termination signal arrives or the output pipe is closed first. In that case,
 /// drops the future to cancel the request, runs `cleanup`, and terminates the process. Set `watch_stderr` if the caller
 /// prints notices while it waits.
-pub async fn cancel_on_signal<F>(
+pub async fn cancel_on_signal(
     client: &Client,
     watch_stderr: bool,
-    request: F,
+    request: impl Future<Output = Result<Exit, Failure>>,
     cleanup: impl Future<Output = ()>,
-) -> Result<Exit, Failure>
-where
-    F: Future<Output = Result<Exit, Failure>>,
-{
+) -> Result<Exit, Failure> {
     let mut signals = Signals::listen_for_termination()?;
     let signal = tokio::select! {
         exit = request => return exit,
