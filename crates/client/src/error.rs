@@ -107,6 +107,10 @@ impl Error {
         matches!(self, Self::Refused { reason, .. } if reason == NO_SESSION_REASON)
     }
 
+    pub(crate) fn server(message: impl Into<String>) -> Self {
+        Self::Server { message: message.into() }
+    }
+
     pub(crate) fn unexpected_response(answer: &v1::answer::Answer) -> Self {
         Self::Server { message: format!("unexpected response {answer:?}") }
     }

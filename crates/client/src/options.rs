@@ -201,11 +201,7 @@ impl ClientOptions {
 
     /// Returns the default options for these nodes. Each string can be a list separated by commas, semicolons or
     /// spaces. Quotes around an address, `http://`, a trailing slash and empty items are ignored.
-    pub fn new<I, S>(endpoints: I) -> Self
-    where
-        I: IntoIterator<Item = S>,
-        S: Into<String>,
-    {
+    pub fn new<I: IntoIterator<Item = S>, S: Into<String>>(endpoints: I) -> Self {
         Self {
             endpoints: endpoints.into_iter().flat_map(|list| parse_addresses(&list.into())).collect(),
             namespace: "default".to_owned(),

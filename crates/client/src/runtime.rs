@@ -1,6 +1,5 @@
 //! The client's interface to the async runtime: spawning tasks, sleeping and timeouts.
 
-use std::future::Future;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -26,18 +25,12 @@ impl Spawner {
     }
 
     /// Spawns an untracked task, which may run for as long as the client lives.
-    pub(crate) fn spawn<F>(&self, task: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.handle.spawn(task);
     }
 
     /// Spawns a task that [`Spawner::wait_for_tracked_tasks`] waits for.
-    pub(crate) fn spawn_tracked<F>(&self, task: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    pub(crate) fn spawn_tracked(&self, task: impl Future<Output = ()> + Send + 'static) {
         let count = CountGuard::increment(&self.tracked_tasks);
         self.handle.spawn(async move {
             let _count = count;

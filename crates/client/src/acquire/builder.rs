@@ -55,19 +55,8 @@ pub(crate) enum TryOutcome {
 
 impl AcquireBuilder {
     pub(crate) fn new(shared: Arc<ClientCore>, lease_source: LeaseSource, locks: Vec<LockSpec>) -> Self {
-        let spec = AcquireSpec {
-            namespace: shared.inner.options.namespace.clone(),
-            locks,
-            // An empty owner defaults to the session's owner.
-            owner: String::new(),
-            metadata: String::new(),
-            // A placeholder until the lease is chosen.
-            lease: LeaseSpec::OwnLease { ttl_ms: 0 },
-            actor: String::new(),
-            lock_delay_ms: 0,
-            value: Vec::new(),
-            parent_lease: None,
-        };
+        // The lease is a placeholder until one is chosen.
+        let spec = AcquireSpec::new(shared.inner.options.namespace.clone(), locks, LeaseSpec::OwnLease { ttl_ms: 0 });
         Self { shared, lease_source, spec }
     }
 
@@ -108,7 +97,7 @@ impl AcquireBuilder {
     pub(crate) async fn acquire(self) -> Result<GuardCore, Error> {
         match self.run(Wait::Forever).await? {
             GuardOutcome::Acquired(core) => Ok(core),
-            _ => Err(Error::Server { message: "unexpected response to a blocking acquire request".to_owned() }),
+            _ => Err(Error::server("unexpected response to a blocking acquire request")),
         }
     }
 
@@ -116,9 +105,7 @@ impl AcquireBuilder {
         match self.run(Wait::For(wait)).await? {
             GuardOutcome::Acquired(core) => Ok(Some(core)),
             GuardOutcome::TimedOut => Ok(None),
-            GuardOutcome::Held(_) => {
-                Err(Error::Server { message: "unexpected try-lock response to an acquire".to_owned() })
-            }
+            GuardOutcome::Held(_) => Err(Error::server("unexpected try-lock response to an acquire")),
         }
     }
 
@@ -126,9 +113,7 @@ impl AcquireBuilder {
         match self.run(Wait::Try).await? {
             GuardOutcome::Acquired(core) => Ok(TryOutcome::Acquired(core)),
             GuardOutcome::Held(held) => Ok(TryOutcome::Held(held)),
-            GuardOutcome::TimedOut => {
-                Err(Error::Server { message: "unexpected timeout response to a try-lock".to_owned() })
-            }
+            GuardOutcome::TimedOut => Err(Error::server("unexpected timeout response to a try-lock")),
         }
     }
 
@@ -178,18 +163,13 @@ impl AcquireBuilder {
 
 const SESSION_OPEN_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-fn to_guard_outcome(
-    outcome: AcquireOutcome,
-    make_core: impl FnOnce(Acquired) -> GuardCore,
-) -> Result<GuardOutcome, Error> {
+fn to_guard_outcome(outcome: AcquireOutcome, wrap: impl FnOnce(Acquired) -> GuardCore) -> Result<GuardOutcome, Error> {
     match outcome {
-        AcquireOutcome::Acquired(acquired) => Ok(GuardOutcome::Acquired(make_core(acquired))),
+        AcquireOutcome::Acquired(acquired) => Ok(GuardOutcome::Acquired(wrap(acquired))),
         AcquireOutcome::Held(held) => Ok(GuardOutcome::Held(held)),
         AcquireOutcome::TimedOut => Ok(GuardOutcome::TimedOut),
         AcquireOutcome::Deadlock(deadlock) => Err(Error::Deadlock(deadlock)),
-        AcquireOutcome::Ended(_) => {
-            Err(Error::Server { message: "unexpected conversion response to an acquire".to_owned() })
-        }
+        AcquireOutcome::Ended(_) => Err(Error::server("unexpected conversion response to an acquire")),
     }
 }
 

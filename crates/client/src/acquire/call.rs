@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_proto::v1::acquire_response;
-use leasehold_proto::v1::{self, answer::Answer};
+use leasehold_proto::v1::{self, Granted, acquire_response, answer::Answer};
 
 use crate::acquire::request::{AcquireOutcome, AcquireSpec, CancelOutcome, LeaseSpec, Request, Wait};
 use crate::clock::Moment;
@@ -45,7 +44,7 @@ const NOT_PROPOSED_REASONS: [&str; 5] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_REA
 
 /// The outcome of one request id.
 pub(crate) enum RequestOutcome {
-    Granted(v1::Granted),
+    Granted(Granted),
     /// A response other than a grant.
     NotGranted(AcquireOutcome),
     /// The caller's deadline passed before any node responded.
@@ -73,16 +72,8 @@ impl<'a> AcquireCall<'a> {
         let outage_start = inner.clock.now();
         let first_result_deadline = outage_start.after(FIRST_RESULT_TIMEOUT.min(inner.options.call_timeout));
         let retry_deadline = wait_deadline.map(|end| end.max(first_result_deadline));
-        Self {
-            inner,
-            spec,
-            wait,
-            wait_deadline,
-            retry_deadline,
-            has_sent: false,
-            retry_state: RetryState::new(true),
-            outage_start,
-        }
+        let retry_state = RetryState::new(true);
+        Self { inner, spec, wait, wait_deadline, retry_deadline, has_sent: false, retry_state, outage_start }
     }
 
     /// Returns whether the request may have taken effect without this client receiving the result.
@@ -219,29 +210,23 @@ impl<'a> AcquireCall<'a> {
         self.retry_state.reset();
         self.retry_state.attempts.record_definitive_response();
         self.retry_deadline = self.wait_deadline;
-        Ok(match result {
-            acquire_response::Result::Granted(granted) => NextStep::Done(RequestOutcome::Granted(granted)),
-            acquire_response::Result::Held(held) => {
-                NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::Held(held.into())))
-            }
-            acquire_response::Result::Deadlock(deadlock) => {
-                NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::Deadlock(deadlock.into())))
-            }
-            acquire_response::Result::Ended(ended) => {
-                NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::Ended(ended.reason())))
-            }
+        let outcome = match result {
+            acquire_response::Result::Granted(granted) => return Ok(NextStep::Done(RequestOutcome::Granted(granted))),
+            acquire_response::Result::Held(held) => AcquireOutcome::Held(held.into()),
+            acquire_response::Result::Deadlock(deadlock) => AcquireOutcome::Deadlock(deadlock.into()),
+            acquire_response::Result::Ended(ended) => AcquireOutcome::Ended(ended.reason()),
             acquire_response::Result::WaitEnded(_) => {
                 let now = self.inner.clock.now();
                 self.outage_start = now;
                 // The node rounds down, so a remainder of about a millisecond is not worth another attempt.
                 let remaining = self.wait_deadline.map_or(ATTEMPT_WAIT_MAX, |end| end.since(now));
-                if remaining < Duration::from_millis(2) {
-                    NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::TimedOut))
-                } else {
-                    NextStep::RetryAfter(Duration::ZERO)
+                if remaining >= Duration::from_millis(2) {
+                    return Ok(NextStep::RetryAfter(Duration::ZERO));
                 }
+                AcquireOutcome::TimedOut
             }
-        })
+        };
+        Ok(NextStep::Done(RequestOutcome::NotGranted(outcome)))
     }
 
     fn handle_error(&mut self, error: v1::Error, endpoint: usize, sent: Moment) -> Result<NextStep, Error> {
@@ -260,10 +245,8 @@ impl<'a> AcquireCall<'a> {
     /// Cancels the request after the caller's deadline has passed. A conversion that was already granted is kept.
     pub(crate) async fn cancel_after_timeout(&self, request: Request) -> Result<AcquireOutcome, Error> {
         let sent = request.first_sent_at();
-        let cancelled = request
-            .cancel(CANCEL_TIMEOUT)
-            .await
-            .map_err(|error| follow_up_error("could not confirm that the wait was cancelled", &error))?;
+        let unconfirmed = |error| follow_up_error("could not confirm that the wait was cancelled", &error);
+        let cancelled = request.cancel(CANCEL_TIMEOUT).await.map_err(unconfirmed)?;
         match (cancelled, self.spec.locks.first()) {
             (CancelOutcome::AlreadyConverted(token), Some(lock)) => {
                 let grant = GrantInfo { name: lock.name.clone(), mode: lock.mode, token };
@@ -278,16 +261,12 @@ impl<'a> AcquireCall<'a> {
 
     /// Returns the grant with a local deadline that the caller can rely on, renewing the lease first if necessary
     /// (RULES.md, M50).
-    pub(crate) async fn confirm_grant(
-        &self,
-        request: &Request,
-        granted: &v1::Granted,
-    ) -> Result<AcquireOutcome, Error> {
+    pub(crate) async fn confirm_grant(&self, request: &Request, granted: &Granted) -> Result<AcquireOutcome, Error> {
         let inner = self.inner;
         let grants: Vec<GrantInfo> = granted.grants.iter().map(GrantInfo::from).collect();
         let requested_names = self.spec.locks.iter().map(|lock| &lock.name);
         if grants.is_empty() || !requested_names.eq(grants.iter().map(|grant| &grant.name)) {
-            return Err(Error::Server { message: format!("requested {}, granted {grants:?}", self.spec.names()) });
+            return Err(Error::server(format!("requested {}, granted {grants:?}", self.spec.names())));
         }
         let lease = LeaseId(granted.lease.clone());
         let mut ttl = Duration::from_millis(granted.ttl_ms);

@@ -55,8 +55,10 @@ pub(crate) async fn execute_acquire(
         let may_self_deadlock = !retried && !spec.actor.is_empty() && inner.spawner.has_tracked_tasks();
         let releasing = if retried { BTreeSet::new() } else { inner.in_flight_releases.snapshot() };
         let mut request = Request::new(inner, spec, cancel_tx.cloned())?;
-        let request_outcome = match call.send_with_retries(&mut request).await {
-            Ok(request_outcome) => request_outcome,
+        let outcome = match call.send_with_retries(&mut request).await {
+            Ok(RequestOutcome::Granted(granted)) => call.confirm_grant(&request, &granted).await?,
+            Ok(RequestOutcome::NotGranted(outcome)) => outcome,
+            Ok(RequestOutcome::DeadlineExceeded) => return call.cancel_after_timeout(request).await,
             Err(error) => {
                 // If no attempt can have taken effect, there is nothing to cancel.
                 if !call.is_outcome_unknown() {
@@ -65,25 +67,14 @@ pub(crate) async fn execute_acquire(
                 return Err(error);
             }
         };
-        let outcome = match request_outcome {
-            RequestOutcome::Granted(granted) => {
-                let outcome = call.confirm_grant(&request, &granted).await?;
-                request.complete();
-                outcome
-            }
-            RequestOutcome::DeadlineExceeded => return call.cancel_after_timeout(request).await,
-            RequestOutcome::NotGranted(outcome) => {
-                request.complete();
-                outcome
-            }
-        };
+        request.complete();
         match outcome {
             // The grant ended before it could be used. Retry under a new request id.
             AcquireOutcome::Ended(_) if !matches!(spec.lease, LeaseSpec::Convert(_)) => {}
             AcquireOutcome::Deadlock(_) if may_self_deadlock => {
                 retried = true;
                 let remaining =
-                    wait_deadline.map_or(CLEANUP_WAIT_MAX, |end| end.since(inner.clock.now()).min(CLEANUP_WAIT_MAX));
+                    wait_deadline.map_or(CLEANUP_WAIT_MAX, |end| inner.time_until(end).min(CLEANUP_WAIT_MAX));
                 with_timeout(remaining, inner.spawner.wait_for_tracked_tasks()).await;
                 if wait_deadline.is_some_and(|end| inner.clock.now() >= end) {
                     // There is no time left to retry, and the cycle may have been caused only by the dropped wait.

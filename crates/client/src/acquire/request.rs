@@ -45,6 +45,21 @@ pub(crate) enum LeaseSpec {
 }
 
 impl AcquireSpec {
+    /// Returns a request without any optional field. An empty owner defaults to the session's owner.
+    pub(crate) fn new(namespace: String, locks: Vec<LockSpec>, lease: LeaseSpec) -> Self {
+        Self {
+            namespace,
+            locks,
+            owner: String::new(),
+            metadata: String::new(),
+            lease,
+            actor: String::new(),
+            lock_delay_ms: 0,
+            value: Vec::new(),
+            parent_lease: None,
+        }
+    }
+
     /// Returns the names of the locks, for messages.
     pub(crate) fn names(&self) -> String {
         self.locks.iter().map(|lock| lock.name.as_str()).collect::<Vec<_>>().join(", ")
@@ -113,15 +128,8 @@ impl Request {
         cancel_tx: Option<CancelStateSender>,
     ) -> Result<Self, Error> {
         let (counter, parent_lease) = (inner.request_ids.allocate()?, spec.parent_lease.clone());
-        Ok(Self {
-            inner: inner.clone(),
-            counter,
-            attempt: 0,
-            first_sent_at: None,
-            completed: false,
-            cancel_tx,
-            parent_lease,
-        })
+        let inner = inner.clone();
+        Ok(Self { inner, counter, attempt: 0, first_sent_at: None, completed: false, cancel_tx, parent_lease })
     }
 
     /// Builds the next attempt. Increments the attempt number, and records the time of the first attempt.
@@ -195,12 +203,10 @@ impl Drop for Request {
                             }
                         }
                         Err(error) => {
-                            let has_subscriber =
-                                cancel_tx.as_ref().is_some_and(|cancel_tx| cancel_tx.receiver_count() > 0);
+                            let has_subscriber = cancel_tx.as_ref().is_some_and(|sender| sender.receiver_count() > 0);
                             // An orphaned grant would stay held for as long as its session lives.
-                            let lease_may_be_alive = parent_lease
-                                .as_ref()
-                                .is_some_and(|parent_lease| parent_lease.may_be_alive(&inner.clock));
+                            let lease_may_be_alive =
+                                parent_lease.as_ref().is_some_and(|lease| lease.may_be_alive(&inner.clock));
                             if (has_subscriber || lease_may_be_alive) && inner.should_retry(&error) {
                                 sleep(backoff.next_delay()).await;
                                 continue;
@@ -227,9 +233,7 @@ async fn send_cancel(inner: &Inner, counter: u64, attempt: u32, deadline: Moment
     let reply = inner.call(Operation::Cancel(v1::CancelAcquireRequest { request_id, attempt }), deadline).await?;
     match reply.answer {
         Answer::Cancel(v1::CancelAcquireResponse { kept_token: 0, .. }) => Ok(CancelOutcome::Withdrawn),
-        Answer::Cancel(v1::CancelAcquireResponse { kept_token, .. }) => {
-            Ok(CancelOutcome::AlreadyConverted(Token(kept_token)))
-        }
+        Answer::Cancel(response) => Ok(CancelOutcome::AlreadyConverted(Token(response.kept_token))),
         other => Err(Error::unexpected_response(&other)),
     }
 }

@@ -18,11 +18,8 @@ pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error
     let mut all = ListAccessResponse::default();
     loop {
         let request = ListAccessRequest { page_size: PAGE_SIZE, page_token: std::mem::take(&mut all.next_page_token) };
-        let call = call_with_failover(options, CallKind::Read, |channel| {
-            let request = request.clone();
-            async move { AccessServiceClient::new(channel).list(request).await }
-        });
-        let page = call.await?;
+        let call = |channel| async { AccessServiceClient::new(channel).list(request.clone()).await };
+        let page = call_with_failover(options, CallKind::Read, call).await?;
         all.entries.extend(page.entries);
         let unnamed = all.unnamed.or(page.unnamed);
         all = ListAccessResponse { entries: all.entries, unnamed, ..page };
@@ -37,11 +34,8 @@ pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result
     let (mut locks, mut page_token) = (Vec::new(), String::new());
     loop {
         let request = ListPrincipalLocksRequest { principal: principal.to_owned(), page_size: PAGE_SIZE, page_token };
-        let call = call_with_failover(options, CallKind::Read, |channel| {
-            let request = request.clone();
-            async move { AccessServiceClient::new(channel).list_locks(request).await }
-        });
-        let page = call.await?;
+        let call = |channel| async { AccessServiceClient::new(channel).list_locks(request.clone()).await };
+        let page = call_with_failover(options, CallKind::Read, call).await?;
         locks.extend(page.locks);
         if page.next_page_token.is_empty() {
             return Ok(locks);
@@ -54,9 +48,6 @@ pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result
 /// it is safe to repeat the change. Endpoints are tried in turn until one responds.
 pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Option<AccessEntry>, Error> {
     let request = ChangeAccessRequest { change: Some(change) };
-    let call = call_with_failover(options, CallKind::Idempotent, |channel| {
-        let request = request.clone();
-        async move { AccessServiceClient::new(channel).change(request).await }
-    });
-    Ok(call.await?.entry)
+    let call = |channel| async { AccessServiceClient::new(channel).change(request.clone()).await };
+    Ok(call_with_failover(options, CallKind::Idempotent, call).await?.entry)
 }

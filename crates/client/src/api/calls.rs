@@ -11,7 +11,7 @@ use crate::api::raw::acquire_raw;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::inner::RenewalOutcome;
+use crate::lease::inner::{RenewalOutcome, release_outcome};
 use crate::loss::known_reason;
 use crate::mode::{LockMode, LockSpec};
 use crate::types::{Acquisition, Convert, LeaseClosed, Released, ReleasedLock, Renewed, ValueSet};
@@ -87,17 +87,8 @@ impl Client {
             Convert::ToExclusive => LockMode::Exclusive,
             Convert::ToShared => LockMode::Shared,
         };
-        let spec = AcquireSpec {
-            namespace: self.namespace().to_owned(),
-            locks: vec![LockSpec { name: name.to_owned(), mode }],
-            owner: String::new(),
-            metadata: String::new(),
-            lease: LeaseSpec::Convert(token),
-            actor: String::new(),
-            lock_delay_ms: 0,
-            value: Vec::new(),
-            parent_lease: None,
-        };
+        let locks = vec![LockSpec { name: name.to_owned(), mode }];
+        let spec = AcquireSpec::new(self.namespace().to_owned(), locks, LeaseSpec::Convert(token));
         let mut acquisition = acquire_raw(self.inner(), &spec, wait).await?;
         if let Acquisition::Acquired(acquired) = &mut acquisition
             && acquired.lease.as_str().is_empty()
@@ -129,17 +120,10 @@ impl Client {
     /// Force-releases a grant, and reports `reason` to its holder. The token ensures that a later grant is not
     /// affected.
     pub async fn force_release(&self, name: &str, token: Token, reason: &str) -> Result<Released, Error> {
-        let request = v1::ForceReleaseRequest {
-            namespace: self.namespace().to_owned(),
-            name: name.to_owned(),
-            token: token.0,
-            reason: reason.to_owned(),
-        };
+        let (namespace, name, reason) = (self.namespace().to_owned(), name.to_owned(), reason.to_owned());
+        let request = v1::ForceReleaseRequest { namespace, name, token: token.0, reason };
         match self.call(Operation::ForceRelease(request)).await? {
-            Answer::ForceRelease(response) => {
-                let released = response.released;
-                Ok(Released { released, reason: if released { None } else { known_reason(response.reason()) } })
-            }
+            Answer::ForceRelease(response) => Ok(release_outcome(response.released, response.reason())),
             other => Err(Error::unexpected_response(&other)),
         }
     }
@@ -169,8 +153,7 @@ impl Client {
         if page.longest_wait_first {
             return Ok(page);
         }
-        let message = "the node is too old to list locks by longest wait: upgrade the node";
-        Err(Error::Server { message: message.to_owned() })
+        Err(Error::server("the node is too old to list locks by longest wait: upgrade the node"))
     }
 
     /// Like [`Client::list_awaited_page`], but for every namespace that this client may read.
@@ -185,17 +168,12 @@ impl Client {
         if page.all_namespaces {
             return Ok(page);
         }
-        Err(Error::Server { message: "the node is too old to list all namespaces: upgrade the node".to_owned() })
+        Err(Error::server("the node is too old to list all namespaces: upgrade the node"))
     }
 
     fn page_request(&self, prefix: &str, page_token: &str) -> v1::ListRequest {
-        v1::ListRequest {
-            namespace: self.namespace().to_owned(),
-            prefix: prefix.to_owned(),
-            page_size: PAGE_SIZE,
-            page_token: page_token.to_owned(),
-            ..Default::default()
-        }
+        let (namespace, prefix, page_token) = (self.namespace().to_owned(), prefix.to_owned(), page_token.to_owned());
+        v1::ListRequest { namespace, prefix, page_size: PAGE_SIZE, page_token, ..Default::default() }
     }
 
     async fn fetch_page(&self, request: v1::ListRequest) -> Result<v1::ListResponse, Error> {
@@ -227,12 +205,8 @@ impl Client {
     /// Returns one page of the open sessions of the namespace, ordered by id. For the first page, `page_token` is
     /// empty.
     pub async fn list_sessions_page(&self, page_token: &str) -> Result<v1::ListSessionsResponse, Error> {
-        let request = v1::ListSessionsRequest {
-            namespace: self.namespace().to_owned(),
-            page_size: PAGE_SIZE,
-            page_token: page_token.to_owned(),
-            stale: false,
-        };
+        let (namespace, page_token) = (self.namespace().to_owned(), page_token.to_owned());
+        let request = v1::ListSessionsRequest { namespace, page_size: PAGE_SIZE, page_token, stale: false };
         match self.call(Operation::ListSessions(request)).await? {
             Answer::ListSessions(page) => Ok(page),
             other => Err(Error::unexpected_response(&other)),

@@ -83,20 +83,12 @@ impl Client {
 
     /// Returns a builder that acquires several locks, all or nothing. By default, they are attached to the client's
     /// session. Their modes may differ; see [`LockSpec`].
-    pub fn locks<I>(&self, locks: I) -> LockSetBuilder
-    where
-        I: IntoIterator,
-        I::Item: Into<LockSpec>,
-    {
+    pub fn locks<I: IntoIterator<Item: Into<LockSpec>>>(&self, locks: I) -> LockSetBuilder {
         LockSetBuilder::new(self.acquire_builder(locks.into_iter().map(Into::into).collect()))
     }
 
     /// Returns a builder that acquires locks without a guard. The client neither renews nor releases them.
-    pub fn raw<I>(&self, locks: I) -> RawAcquire
-    where
-        I: IntoIterator,
-        I::Item: Into<LockSpec>,
-    {
+    pub fn raw<I: IntoIterator<Item: Into<LockSpec>>>(&self, locks: I) -> RawAcquire {
         RawAcquire::new(self.shared.clone(), locks.into_iter().map(Into::into).collect())
     }
 
@@ -187,10 +179,8 @@ impl Client {
         let attached = self.shared.take_attached_sessions();
         attached.iter().filter_map(Weak::upgrade).for_each(|core| core.detach());
         let sessions = self.shared.take_opened_sessions();
-        let closing = sessions
-            .iter()
-            .filter_map(Weak::upgrade)
-            .map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
+        let sessions = sessions.iter().filter_map(Weak::upgrade);
+        let closing = sessions.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
         let own_leases = inner.renewer.take_own_leases();
         let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
         let all = with_timeout(inner.time_until(deadline), join(join_all(closing), join_all(closing_own))).await;

@@ -17,12 +17,14 @@ use crate::error::Error;
 use crate::options::ClientOptions;
 use crate::runtime::with_timeout;
 use crate::wire::attempts::{AttemptTracker, Rejection};
-use crate::wire::transport;
+use crate::wire::transport::{self, RpcResult};
 
 /// How long to wait for a response that reports a leader, after one node has responded without one.
 const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// A backup of 10,000 namespaces that each override every limit is about 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
+
+type ClusterClient = ClusterServiceClient<AuthChannel>;
 
 /// Returns the cluster status. Queries all endpoints concurrently, and uses the first response that reports a leader,
 /// or any response if none does.
@@ -72,10 +74,8 @@ pub async fn transfer_leader(options: &ClientOptions, node: Option<u64>) -> Resu
 /// Permanently removes a node from the cluster. Rejected if the remaining live nodes would not form a quorum. Endpoints
 /// are tried in turn until one responds.
 pub async fn remove_node(options: &ClientOptions, node: u64) -> Result<(), Error> {
-    let request = RemoveNodeRequest { node };
-    call_cluster_service(options, CallKind::Idempotent, |mut client| async move { client.remove_node(request).await })
-        .await
-        .map(drop)
+    let call = |mut client: ClusterClient| async move { client.remove_node(RemoveNodeRequest { node }).await };
+    call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)
 }
 
 /// Returns the contents of a backup file for `leasehold serve --restore`. It contains limits and members, but no locks.
@@ -90,12 +90,9 @@ pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
 /// Returns the limits of a namespace and their current usage. Without a namespace, returns the limits shared by all
 /// namespaces and those of the cluster as a whole.
 pub async fn limits(options: &ClientOptions, namespace: Option<&str>) -> Result<GetLimitsResponse, Error> {
-    let request = GetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), stale: false };
-    let call = call_cluster_service(options, CallKind::Read, |mut node| {
-        let request = request.clone();
-        async move { node.get_limits(request).await }
-    });
-    call.await
+    let request = &GetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), stale: false };
+    let call = |mut node: ClusterClient| async move { node.get_limits(request.clone()).await };
+    call_cluster_service(options, CallKind::Read, call).await
 }
 
 /// Changes limits of a namespace, or those shared by all namespaces. Other limits are unchanged. Requires format level
@@ -105,12 +102,9 @@ pub async fn set_limits(
     namespace: Option<&str>,
     changes: Vec<LimitChange>,
 ) -> Result<SetLimitsResponse, Error> {
-    let request = SetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), changes };
-    call_cluster_service(options, CallKind::Idempotent, |mut node| {
-        let request = request.clone();
-        async move { node.set_limits(request).await }
-    })
-    .await
+    let request = &SetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), changes };
+    let call = |mut node: ClusterClient| async move { node.set_limits(request.clone()).await };
+    call_cluster_service(options, CallKind::Idempotent, call).await
 }
 
 /// Determines whether a call is retried after an attempt with an unknown outcome.
@@ -123,26 +117,20 @@ pub(super) enum CallKind {
     AtMostOnce,
 }
 
-async fn call_cluster_service<T, F>(
+async fn call_cluster_service<T, F: Future<Output = RpcResult<T>>>(
     options: &ClientOptions,
     kind: CallKind,
-    call: impl Fn(ClusterServiceClient<AuthChannel>) -> F,
-) -> Result<T, Error>
-where
-    F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-{
+    call: impl Fn(ClusterClient) -> F,
+) -> Result<T, Error> {
     call_with_failover(options, kind, |channel| call(ClusterServiceClient::new(channel))).await
 }
 
 /// Tries the endpoints in order until one responds.
-pub(super) async fn call_with_failover<T, F>(
+pub(super) async fn call_with_failover<T, F: Future<Output = RpcResult<T>>>(
     options: &ClientOptions,
     kind: CallKind,
     call: impl Fn(AuthChannel) -> F,
-) -> Result<T, Error>
-where
-    F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-{
+) -> Result<T, Error> {
     options.validate()?;
     let mut problems = Vec::new();
     let mut attempts = AttemptTracker::new(kind != CallKind::Read);

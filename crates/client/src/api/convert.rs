@@ -139,7 +139,7 @@ pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, 
             Err(UpgradeFailure::Failed(error)) => break error,
             Err(UpgradeFailure::Lost(Loss::Ended { reason, .. })) => break Error::NotHeld { reason },
             Err(UpgradeFailure::Lost(loss)) => break Error::SessionLost { loss },
-            Err(other) => break Error::Server { message: format!("unexpected downgrade result {other:?}") },
+            Err(other) => break Error::server(format!("unexpected downgrade result {other:?}")),
         }
     };
     match conversion.take_core() {
@@ -211,18 +211,10 @@ impl Conversion {
 
     fn spec(&self, core: &GuardCore) -> AcquireSpec {
         let grant = core.grants.first();
-        AcquireSpec {
-            namespace: core.namespace.clone(),
-            locks: vec![LockSpec { name: grant.name.clone(), mode: self.target_mode }],
-            owner: String::new(),
-            metadata: String::new(),
-            lease: LeaseSpec::Convert(grant.token),
-            // A conversion inherits the actor of its grant.
-            actor: String::new(),
-            lock_delay_ms: 0,
-            value: Vec::new(),
-            parent_lease: Some(core.parent_lease()),
-        }
+        let locks = vec![LockSpec { name: grant.name.clone(), mode: self.target_mode }];
+        // The actor is empty, because a conversion inherits the actor of its grant.
+        let spec = AcquireSpec::new(core.namespace.clone(), locks, LeaseSpec::Convert(grant.token));
+        AcquireSpec { parent_lease: Some(core.parent_lease()), ..spec }
     }
 
     /// Returns the lock under its new grant.
@@ -250,20 +242,10 @@ impl Conversion {
     async fn wait_for_pending_cancel(&mut self) -> Option<Token> {
         let core = self.core.as_ref()?;
         let mut state = self.cancel_rx.clone();
-        let cancel_finished = async {
-            match state.wait_for(|state| *state != CancelState::Cancelling).await.as_deref() {
-                Ok(CancelState::Cancelled(cancelled)) => Some(*cancelled),
-                Ok(CancelState::Idle | CancelState::Cancelling) | Err(_) => None,
-            }
-        };
-        let cancelled = tokio::select! {
+        tokio::select! {
             biased;
-            cancelled = cancel_finished => cancelled,
+            token = wait_for_cancel_outcome(&mut state) => token,
             _ = core.grants.wait_until_lost() => None,
-        };
-        match cancelled {
-            Some(CancelOutcome::AlreadyConverted(token)) => Some(token),
-            Some(CancelOutcome::Withdrawn) | None => None,
         }
     }
 
@@ -295,12 +277,16 @@ async fn wait_for_late_conversion(
     parent_lease: &ParentLease,
     clock: &Clock,
 ) -> Option<Token> {
-    let final_state = tokio::select! {
-        final_state = state.wait_for(|state| *state != CancelState::Cancelling) => final_state.as_deref().ok().copied(),
+    tokio::select! {
+        token = wait_for_cancel_outcome(state) => token,
         () = parent_lease.wait_until_ended(clock) => None,
-    };
-    match final_state {
-        Some(CancelState::Cancelled(CancelOutcome::AlreadyConverted(token))) => Some(token),
+    }
+}
+
+/// Waits until no cancellation is in flight. Returns the new token if the lock had already been converted.
+async fn wait_for_cancel_outcome(state: &mut watch::Receiver<CancelState>) -> Option<Token> {
+    match state.wait_for(|state| *state != CancelState::Cancelling).await.as_deref() {
+        Ok(CancelState::Cancelled(CancelOutcome::AlreadyConverted(token))) => Some(*token),
         _ => None,
     }
 }

@@ -186,9 +186,7 @@ impl Leadership {
                 ValueSet::NotHeld { reason } => return Err(Error::NotHeld { reason }),
             }
         }
-        Err(Error::Server {
-            message: format!("the value was changed by another client {PROCLAIM_ATTEMPTS_MAX} times in a row"),
-        })
+        Err(Error::server(format!("the value was changed by another client {PROCLAIM_ATTEMPTS_MAX} times in a row")))
     }
 
     /// Hands leadership to the next candidate. If you drop the future, this continues in the background.

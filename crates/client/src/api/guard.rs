@@ -126,7 +126,7 @@ impl<M> Guard<M> {
     pub async fn release(self) -> Result<Released, Error> {
         let released = self.core.release().await?;
         let first = released.first().map(|lock| Released { released: lock.released, reason: lock.reason });
-        first.ok_or_else(|| Error::Server { message: "empty response to a release request".to_owned() })
+        first.ok_or_else(|| Error::server("empty response to a release request"))
     }
 
     /// Releases the lock without waiting for the response. The release is retried until the cluster confirms it or the
@@ -219,12 +219,8 @@ impl Guard<Permits> {
 
 impl<M> fmt::Debug for Guard<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let grant = self.core.grants.first();
-        f.debug_struct("Guard")
-            .field("grant", grant)
-            .field("lease", &self.core.grants.lease.id)
-            .field("loss", &self.loss())
-            .finish()
+        let (grant, lease) = (self.core.grants.first(), &self.core.grants.lease.id);
+        f.debug_struct("Guard").field("grant", grant).field("lease", lease).field("loss", &self.loss()).finish()
     }
 }
 

@@ -11,9 +11,6 @@ use crate::options::ClientOptions;
 /// that responds builds them from the events that it keeps in memory. Older nodes do not support this call.
 pub async fn history(options: &ClientOptions, name: &str, limit: u32) -> Result<HistoryResponse, Error> {
     let request = HistoryRequest { namespace: options.namespace.clone(), name: name.to_owned(), limit };
-    let call = call_with_failover(options, CallKind::Read, |channel| {
-        let request = request.clone();
-        async move { LockServiceClient::new(channel).history(request).await }
-    });
-    call.await
+    let call = |channel| async { LockServiceClient::new(channel).history(request.clone()).await };
+    call_with_failover(options, CallKind::Read, call).await
 }

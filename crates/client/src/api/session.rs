@@ -52,11 +52,7 @@ impl Session {
     }
 
     /// Returns a builder that acquires several locks under this session, all or nothing.
-    pub fn locks<I>(&self, locks: I) -> LockSetBuilder
-    where
-        I: IntoIterator,
-        I::Item: Into<LockSpec>,
-    {
+    pub fn locks<I: IntoIterator<Item: Into<LockSpec>>>(&self, locks: I) -> LockSetBuilder {
         LockSetBuilder::new(self.acquire_builder(locks.into_iter().map(Into::into).collect()))
     }
 

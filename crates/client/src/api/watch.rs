@@ -79,13 +79,9 @@ impl futures_util::Stream for Watch {
     type Item = Result<WatchItem, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.items.poll_next_unpin(cx).map(|next| {
-            next.map(|item| {
-                item.map(|(item, complete)| {
-                    self.revision = complete.or(self.revision);
-                    item
-                })
-            })
+        self.items.poll_next_unpin(cx).map_ok(|(item, complete)| {
+            self.revision = complete.or(self.revision);
+            item
         })
     }
 }

@@ -52,26 +52,16 @@ impl GuardCore {
             let monitor = monitor_grants(inner.clone(), namespace.clone(), grants.clone(), stop.clone());
             inner.spawner.spawn(monitor);
         }
-        Self {
-            inner: inner.clone(),
-            namespace,
-            grants,
-            parent_lease: LeaseHandle::OwnLease(key, stop),
-            release_handled: false,
-        }
+        let parent_lease = LeaseHandle::OwnLease(key, stop);
+        Self { inner: inner.clone(), namespace, grants, parent_lease, release_handled: false }
     }
 
     pub(crate) fn in_session(core: Arc<SessionCore>, namespace: String, acquired: Acquired) -> Self {
         let grants = Arc::new(HeldGrants::new(core.lease().clone(), acquired.grants));
         core.tracker.track(&grants);
         core.lease().check_missed_force_releases(acquired.force_release_count);
-        Self {
-            inner: core.inner.clone(),
-            namespace,
-            grants,
-            parent_lease: LeaseHandle::Session(core),
-            release_handled: false,
-        }
+        let inner = core.inner.clone();
+        Self { inner, namespace, grants, parent_lease: LeaseHandle::Session(core), release_handled: false }
     }
 
     /// Returns the lease id and marks the lease as shared, because the caller may pass the id to other clients.

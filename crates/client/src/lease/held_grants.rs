@@ -86,11 +86,8 @@ impl HeldGrants {
     /// and those that are released by closing their lease.
     pub(crate) fn releasable_grants(&self) -> Vec<GrantInfo> {
         let lease_closed_locally = self.lease.kind == LeaseKind::OwnLease || !self.lease.is_shared();
-        if self
-            .lease
-            .loss()
-            .is_some_and(|loss| loss.is_reported_by_cluster() || (loss == Loss::Closed && lease_closed_locally))
-        {
+        let has_ended = |loss: Loss| loss.is_reported_by_cluster() || (loss == Loss::Closed && lease_closed_locally);
+        if self.lease.loss().is_some_and(has_ended) {
             return Vec::new();
         }
         let losses = self.losses.lock();

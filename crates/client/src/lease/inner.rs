@@ -1,6 +1,5 @@
 //! State shared by all handles of one client: the connection, and the leases that are renewed over it.
 
-use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,16 +63,10 @@ impl Inner {
     pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
         let Connection { options, spawner, endpoints, stop, .. } = &*connection;
         let renewer = Renewer::start(options, endpoints.clone(), spawner, stop);
-        let (request_ids, in_flight_releases, shutdown_gate) =
-            (RequestIdAllocator::new(), InFlightReleases::default(), ShutdownGate::default());
-        Arc::new(Self {
-            connection,
-            request_ids,
-            renewer,
-            in_flight_releases,
-            background_releases: BackgroundReleases::default(),
-            shutdown_gate,
-        })
+        let request_ids = RequestIdAllocator::new();
+        let (in_flight_releases, background_releases) = (InFlightReleases::default(), BackgroundReleases::default());
+        let shutdown_gate = ShutdownGate::default();
+        Arc::new(Self { connection, request_ids, renewer, in_flight_releases, background_releases, shutdown_gate })
     }
 
     pub(crate) async fn renew(&self, lease: &LeaseId, ttl_ms: u64, deadline: Moment) -> Result<RenewalOutcome, Error> {
@@ -99,8 +92,7 @@ impl Inner {
         let request = v1::ReleaseRequest { namespace, name, token: token.0, ..Default::default() };
         let reply = self.call(Operation::Release(request), deadline).await?;
         let Answer::Release(response) = &reply.answer else { return Err(Error::unexpected_response(&reply.answer)) };
-        let (released, reason) = release_outcome(response.released, response.reason());
-        Ok(Released { released, reason })
+        Ok(release_outcome(response.released, response.reason()))
     }
 
     /// Releases several locks in one log entry. With `all_or_nothing`, none is released if any is no longer held.
@@ -124,7 +116,7 @@ impl Inner {
             return Err(Error::unexpected_response(&reply.answer));
         }
         let to_result = |((name, token), response): (&(String, Token), &v1::ReleasedLock)| {
-            let (released, reason) = release_outcome(response.released, response.reason());
+            let Released { released, reason } = release_outcome(response.released, response.reason());
             ReleasedLock { name: name.clone(), token: *token, released, reason, still_held: response.still_held }
         };
         Ok(locks.iter().zip(&response.locks).map(to_result).collect())
@@ -143,21 +135,16 @@ impl Inner {
     }
 
     /// Retries a background `call` as long as `parent_lease` may be alive. Returns the last error if it gives up.
-    pub(crate) async fn retry_while_lease_alive<T, F>(
+    pub(crate) async fn retry_while_lease_alive<T, F: Future<Output = Result<T, Error>>>(
         &self,
         parent_lease: Option<&ParentLease>,
         call: impl Fn(Moment) -> F,
-    ) -> Result<(), Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
+    ) -> Result<(), Error> {
         let retry_loop = async {
             let mut backoff = Backoff::new();
             loop {
                 let Err(error) = call(self.clock.now().after(CLEANUP_ATTEMPT_TIMEOUT)).await else { return Ok(()) };
-                if !self.should_retry(&error)
-                    || !parent_lease.is_some_and(|parent_lease| parent_lease.may_be_alive(&self.clock))
-                {
+                if !self.should_retry(&error) || !parent_lease.is_some_and(|lease| lease.may_be_alive(&self.clock)) {
                     return Err(error);
                 }
                 sleep(backoff.next_delay()).await;
@@ -189,11 +176,8 @@ impl Inner {
 
     pub(crate) async fn close_lease(&self, lease: &LeaseId, deadline: Moment) -> Result<LeaseClosed, Error> {
         let request = v1::CloseLeaseRequest { lease: lease.0.clone() };
-        let reply = self.call(Operation::CloseLease(request), deadline).await?;
-        match reply.answer {
-            Answer::CloseLease(response) => {
-                Ok(LeaseClosed { closed: response.closed, grants_ended: response.grants_ended })
-            }
+        match self.call(Operation::CloseLease(request), deadline).await?.answer {
+            Answer::CloseLease(close) => Ok(LeaseClosed { closed: close.closed, grants_ended: close.grants_ended }),
             other => Err(Error::unexpected_response(&other)),
         }
     }
@@ -216,8 +200,7 @@ impl Inner {
 
     pub(crate) async fn get_session(&self, session: &LeaseId) -> Result<v1::GetSessionResponse, Error> {
         let request = v1::GetSessionRequest { session: session.0.clone(), stale: false };
-        let reply = self.call(Operation::GetSession(request), self.call_deadline()).await?;
-        match reply.answer {
+        match self.call(Operation::GetSession(request), self.call_deadline()).await?.answer {
             Answer::GetSession(response) => Ok(response),
             other => Err(Error::unexpected_response(&other)),
         }
@@ -225,8 +208,7 @@ impl Inner {
 
     pub(crate) async fn get(&self, namespace: &str, name: &str) -> Result<v1::LockInfo, Error> {
         let request = v1::GetRequest { namespace: namespace.to_owned(), name: name.to_owned(), stale: false };
-        let reply = self.call(Operation::Get(request), self.call_deadline()).await?;
-        match reply.answer {
+        match self.call(Operation::Get(request), self.call_deadline()).await?.answer {
             Answer::Get(v1::GetResponse { lock: Some(lock) }) => Ok(lock),
             other => Err(Error::unexpected_response(&other)),
         }
@@ -240,8 +222,7 @@ impl Inner {
     ) -> Result<v1::CheckTokenResponse, Error> {
         let (namespace, name) = (namespace.to_owned(), name.to_owned());
         let request = v1::CheckTokenRequest { namespace, name, token: token.0, stale: false };
-        let reply = self.call(Operation::CheckToken(request), self.call_deadline()).await?;
-        match reply.answer {
+        match self.call(Operation::CheckToken(request), self.call_deadline()).await?.answer {
             Answer::CheckToken(response) => Ok(response),
             other => Err(Error::unexpected_response(&other)),
         }
@@ -259,10 +240,7 @@ impl Inner {
     }
 
     /// Retries `call` with backoff until it succeeds.
-    pub(crate) async fn retry_until_ok<T, F>(call: impl Fn() -> F) -> T
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
+    pub(crate) async fn retry_until_ok<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> T {
         let mut backoff = Backoff::new();
         loop {
             match call().await {
@@ -283,14 +261,13 @@ impl Inner {
     ) -> Result<ValueSet, Error> {
         let (namespace, name) = (namespace.to_owned(), name.to_owned());
         let request = v1::SetValueRequest { namespace, name, token: token.0, version, value };
-        let reply = self.call(Operation::SetValue(request), self.call_deadline()).await?;
-        match reply.answer {
+        match self.call(Operation::SetValue(request), self.call_deadline()).await?.answer {
             Answer::SetValue(response) => Ok(response.into()),
             other => Err(Error::unexpected_response(&other)),
         }
     }
 }
 
-fn release_outcome(released: bool, reason: v1::LossReason) -> (bool, Option<v1::LossReason>) {
-    (released, if released { None } else { known_reason(reason) })
+pub(crate) fn release_outcome(released: bool, reason: v1::LossReason) -> Released {
+    Released { released, reason: if released { None } else { known_reason(reason) } }
 }

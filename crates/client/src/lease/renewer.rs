@@ -84,13 +84,8 @@ impl Renewer {
         spawner: &Spawner,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        let renewer = Arc::new(Self {
-            clock: options.clock.clone(),
-            endpoints,
-            options: options.clone(),
-            table: Mutex::default(),
-            changed: Notify::new(),
-        });
+        let (clock, options) = (options.clock.clone(), options.clone());
+        let renewer = Arc::new(Self { clock, endpoints, options, table: Mutex::default(), changed: Notify::new() });
         spawner.spawn(run_renewer(renewer.clone(), spawner.clone(), stop.clone()));
         renewer
     }
@@ -162,28 +157,21 @@ impl Renewer {
     async fn renew(&self, batch: Vec<(u64, Arc<HeldLease>)>) {
         let shortest = batch.iter().map(|(_, lease)| lease.ttl).min().unwrap_or_default();
         let longest = batch.iter().map(|(_, lease)| lease.ttl).max().unwrap_or_default();
-        let Some(stream) = self.endpoints.pick(None) else {
-            return self.schedule_retry(&batch);
-        };
+        let Some(stream) = self.endpoints.pick(None) else { return self.schedule_retry(&batch) };
         // Always send the TTL. Another client may have renewed the lease with a different one, but this client's
         // renewal schedule is based on its own.
         let leases = batch.iter().map(|(_, held)| renewal_for(&held.id, ceil_millis(held.ttl))).collect();
         let sent = self.clock.now();
-        let mut call = std::pin::pin!(
-            stream.call(Operation::Renew(v1::RenewRequest { leases, all_or_nothing: false }), ceil_millis(longest))
-        );
-        let answer = match with_timeout(resend_timeout(shortest), &mut call).await {
-            Some(answer) => answer,
-            None => {
-                // The renewals are already scheduled to be resent to another node. A late response to this attempt is
-                // still valid.
-                self.endpoints.demote(stream.endpoint);
-                match with_timeout(longest, call).await {
-                    Some(answer) => answer,
-                    None => return,
-                }
-            }
-        };
+        let operation = Operation::Renew(v1::RenewRequest { leases, all_or_nothing: false });
+        let mut call = std::pin::pin!(stream.call(operation, ceil_millis(longest)));
+        let mut answer = with_timeout(resend_timeout(shortest), &mut call).await;
+        if answer.is_none() {
+            // The renewals are already scheduled to be resent to another node. A late response to this attempt is
+            // still valid.
+            self.endpoints.demote(stream.endpoint);
+            answer = with_timeout(longest, call).await;
+        }
+        let Some(answer) = answer else { return };
         match answer {
             Ok(Answer::Renew(renewed)) if renewed.leases.len() == batch.len() => {
                 self.handle_renew_response(&batch, sent, &renewed.leases);

@@ -1,6 +1,5 @@
 //! Ensures that once shutdown has begun, the client acquires nothing that it would fail to release.
 
-use std::future::Future;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -19,17 +18,14 @@ pub(crate) struct ShutdownGate {
 }
 
 impl ShutdownGate {
-    /// Runs `operation`, which must register whatever it acquires where shutdown will find it. Once shutdown begins,
+    /// Runs `work`, which must register whatever it acquires where shutdown will find it. Once shutdown begins,
     /// drops the future and returns [`Error::Closed`].
-    pub(crate) async fn run_unless_closed<T>(
-        &self,
-        operation: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
+    pub(crate) async fn run_unless_closed<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let _in_flight = CountGuard::increment(&self.in_flight);
         let result = tokio::select! {
             biased;
             () = self.closed.cancelled() => return Err(Error::Closed),
-            result = operation => result,
+            result = work => result,
         };
         if self.closed.is_cancelled() { Err(Error::Closed) } else { result }
     }

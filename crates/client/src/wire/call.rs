@@ -44,12 +44,8 @@ pub(crate) struct RetryState {
 
 impl RetryState {
     pub(crate) fn new(is_write: bool) -> Self {
-        Self {
-            attempts: AttemptTracker::new(is_write),
-            backoff: Backoff::new(),
-            last_error: None,
-            last_failed_endpoint: None,
-        }
+        let attempts = AttemptTracker::new(is_write);
+        Self { attempts, backoff: Backoff::new(), last_error: None, last_failed_endpoint: None }
     }
 
     /// Records a failed attempt. Returns the delay before the next one.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_platform::net::AuthChannel;
-use leasehold_proto::v1::{StatusRequest, StatusResponse};
+use leasehold_proto::v1::{Operation, StatusRequest, StatusResponse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -173,10 +173,7 @@ impl DiscoveredEndpoint {
     }
 
     /// Opens a stream, provided that the node belongs to the same cluster.
-    async fn open(
-        &self,
-        operations: mpsc::Receiver<leasehold_proto::v1::Operation>,
-    ) -> Result<(InboundStream, AuthChannel), String> {
+    async fn open(&self, operations: mpsc::Receiver<Operation>) -> Result<(InboundStream, AuthChannel), String> {
         let (dialer, timeout) = (&self.options.dialer, self.options.connect_timeout);
         let address = self.endpoints.address(self.index);
         let (inbound, channel) = transport::open(dialer, &address, timeout, operations).await?;

@@ -114,17 +114,11 @@ impl Endpoints {
         };
         let spare_slots = std::iter::repeat_with(EndpointSlot::default).take(pinned_max + DISCOVERED_ENDPOINTS_MAX);
         let slots = addresses.iter().map(slot).chain(spare_slots).collect();
-        let (addresses, discovered_start) = (addresses.len(), addresses.len() + pinned_max);
+        let listed_count = addresses.len();
+        let discovered_start = listed_count + pinned_max;
         let slots_end = AtomicUsize::new(discovered_start);
-        Self {
-            slots,
-            listed_count: addresses,
-            discovered_start,
-            slots_end,
-            start,
-            changes: watch::Sender::new(0),
-            cluster_id: Mutex::default(),
-        }
+        let changes = watch::Sender::new(0);
+        Self { slots, listed_count, discovered_start, slots_end, start, changes, cluster_id: Mutex::default() }
     }
 
     /// Creates a single endpoint from an existing stream.
@@ -143,9 +137,8 @@ impl Endpoints {
 
     /// Like `pick`, but skips the `excluded` endpoints.
     pub(crate) fn pick_excluding(&self, excluded: &BTreeSet<usize>, avoid: Option<usize>) -> Option<Arc<Stream>> {
-        self.select_best(self.all_indices().filter(|index| !excluded.contains(index)), avoid, |live| {
-            live.stream.clone()
-        })
+        let candidates = self.all_indices().filter(|index| !excluded.contains(index));
+        self.select_best(candidates, avoid, |live| live.stream.clone())
     }
 
     fn all_indices(&self) -> Range<usize> {
@@ -163,13 +156,8 @@ impl Endpoints {
             let slot = self.slots[index].0.lock();
             let Some(live) = &slot.live else { continue };
             let is_leader = slot.is_leader == Some(true);
-            let rank = (
-                Some(index) == avoid,
-                slot.demoted,
-                self.is_discovered(index),
-                !is_leader,
-                self.preference_rank(index),
-            );
+            let is_avoided = Some(index) == avoid;
+            let rank = (is_avoided, slot.demoted, self.is_discovered(index), !is_leader, self.preference_rank(index));
             if best.as_ref().is_none_or(|(other, _)| rank < *other) {
                 best = Some((rank, extract(live)));
             }
@@ -229,10 +217,8 @@ impl Endpoints {
 
     /// Returns whether every listed endpoint has completed a connection attempt.
     pub(crate) fn all_listed_tried(&self) -> bool {
-        self.slots[..self.listed_count]
-            .iter()
-            .map(|slot| slot.0.lock())
-            .all(|slot| slot.live.is_some() || slot.last_error.is_some())
+        let mut listed = self.slots[..self.listed_count].iter().map(|slot| slot.0.lock());
+        listed.all(|slot| slot.live.is_some() || slot.last_error.is_some())
     }
 
     /// Reserves a slot for one IP address of `address`, until [`Endpoints::free_slot`] is called. Returns `None` if the

@@ -157,12 +157,8 @@ impl WatchFeed {
                 None => return self.schedule_retry(Duration::ZERO),
             },
         };
-        let request = v1::WatchRequest {
-            namespace: self.namespace.clone(),
-            target: self.target.clone(),
-            after: self.resume_after,
-        };
-        match stream.subscribe(request) {
+        let (namespace, target) = (self.namespace.clone(), self.target.clone());
+        match stream.subscribe(v1::WatchRequest { namespace, target, after: self.resume_after }) {
             Ok(subscription) => {
                 self.awaiting_first_response = true;
                 self.subscription = Some(subscription);

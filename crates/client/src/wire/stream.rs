@@ -67,15 +67,8 @@ impl Stream {
     pub(crate) fn new(endpoint: usize, observer: Option<Arc<dyn Observer>>) -> (Self, mpsc::Receiver<Operation>) {
         // Leave room for a ping in addition to the maximum number of calls.
         let (outbound, operations) = mpsc::channel(PENDING_CALLS_MAX + 1);
-        let stream = Self {
-            endpoint,
-            outbound,
-            pending: Mutex::default(),
-            became_busy: Notify::new(),
-            closed: CancellationToken::new(),
-            observer,
-        };
-        (stream, operations)
+        let (became_busy, closed) = (Notify::new(), CancellationToken::new());
+        (Self { endpoint, outbound, pending: Mutex::default(), became_busy, closed, observer }, operations)
     }
 
     /// Sends one operation, and waits until its response arrives or the stream closes. If the future is dropped, the

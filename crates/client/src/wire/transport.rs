@@ -6,11 +6,9 @@ use std::time::Duration;
 use leasehold_platform::names::ResolveError;
 use leasehold_platform::net::{AuthChannel, Bearer, Diagnosis, Dialer};
 use leasehold_proto::CLUSTER_HEADER;
-use leasehold_proto::v1::ConnectResponse;
-use leasehold_proto::v1::Operation;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
-use leasehold_proto::v1::{ConnectRequest, StatusRequest, StatusResponse};
+use leasehold_proto::v1::{ConnectRequest, ConnectResponse, Operation, StatusRequest, StatusResponse};
 use prost::Message;
 use tokio::sync::mpsc;
 use tonic::Code;
@@ -29,6 +27,10 @@ const FRAME_OPERATIONS_MAX: usize = 256;
 const FRAME_BYTES_MAX: usize = 256 << 10;
 /// The maximum size of an operation: the node's frame limit of 1 MiB, minus room for the envelope.
 pub(crate) const OPERATION_BYTES_MAX: usize = (1 << 20) - 64;
+
+pub(crate) type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;
+/// The error is a human-readable message.
+type StatusResult = Result<StatusResponse, String>;
 
 /// The receiving side of a stream to one node.
 pub(crate) struct InboundStream {
@@ -53,44 +55,32 @@ pub(crate) async fn open(
     let opening = async {
         let mut client =
             LockServiceClient::new(WithHttpStatus(channel.clone())).max_decoding_message_size(DECODE_BYTES_MAX);
-        let response = client
-            .connect(batch_into_frames(operations))
-            .await
-            .map_err(|status| describe_status_with_diagnosis(&status, &diagnosis))?;
+        let response = client.connect(batch_into_frames(operations)).await;
+        let response = response.map_err(|status| describe_status_with_diagnosis(&status, &diagnosis))?;
         // A plain web server also responds, so check the content type.
-        let is_grpc =
-            response.metadata().get("content-type").map(|is_grpc| is_grpc.as_bytes().starts_with(b"application/grpc"));
-        if is_grpc != Some(true) {
+        let content_type = response.metadata().get("content-type");
+        if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
             return Err(error_messages::describe_non_grpc_response(&response));
         }
-        let cluster_id =
-            response.metadata().get(CLUSTER_HEADER).and_then(|cluster_id| Some(cluster_id.to_str().ok()?.to_owned()));
+        let cluster_id = response.metadata().get(CLUSTER_HEADER).and_then(|id| Some(id.to_str().ok()?.to_owned()));
         Ok((InboundStream { responses: response.into_inner(), cluster_id, bearer }, channel))
     };
     with_timeout(timeout, opening).await.unwrap_or_else(|| Err(no_response_message(timeout)))
 }
 
 /// Fetches the cluster status from the node at `address`.
-pub(crate) async fn cluster_status(
-    dialer: &Dialer,
-    address: &str,
-    timeout: Duration,
-) -> Result<StatusResponse, String> {
+pub(crate) async fn cluster_status(dialer: &Dialer, address: &str, timeout: Duration) -> StatusResult {
     let (channel, diagnosis) = dial(dialer, address, &dialer.bearer(address)?, timeout).await?;
     request_status(channel, StatusRequest::default(), timeout, &diagnosis).await
 }
 
 /// Like `cluster_status`, but on an existing connection.
-pub(crate) async fn status_on_channel(channel: AuthChannel, timeout: Duration) -> Result<StatusResponse, String> {
+pub(crate) async fn status_on_channel(channel: AuthChannel, timeout: Duration) -> StatusResult {
     long_poll_status(channel, StatusRequest::default(), timeout).await
 }
 
 /// Like `status_on_channel`, but the node may wait up to `request.wait_ms` for a change before it responds.
-pub(crate) async fn long_poll_status(
-    channel: AuthChannel,
-    request: StatusRequest,
-    timeout: Duration,
-) -> Result<StatusResponse, String> {
+pub(crate) async fn long_poll_status(channel: AuthChannel, request: StatusRequest, timeout: Duration) -> StatusResult {
     request_status(channel, request, timeout, &Diagnosis::default()).await
 }
 
@@ -99,27 +89,20 @@ async fn request_status(
     request: StatusRequest,
     timeout: Duration,
     diagnosis: &Diagnosis,
-) -> Result<StatusResponse, String> {
+) -> StatusResult {
     let timeout = timeout + Duration::from_millis(request.wait_ms.into());
     let mut client = ClusterServiceClient::new(channel);
-    let call = async {
-        let response =
-            client.status(request).await.map_err(|status| describe_status_with_diagnosis(&status, diagnosis))?;
-        Ok(response.into_inner())
-    };
-    with_timeout(timeout, call).await.unwrap_or_else(|| Err(no_response_message(timeout)))
+    let response = with_timeout(timeout, client.status(request)).await.ok_or_else(|| no_response_message(timeout))?;
+    response.map(tonic::Response::into_inner).map_err(|status| describe_status_with_diagnosis(&status, diagnosis))
 }
 
 /// Opens a dedicated connection to `address`, and runs `call` on it.
-pub(crate) async fn call_on_new_connection<T, F>(
+pub(crate) async fn call_on_new_connection<T, F: Future<Output = RpcResult<T>>>(
     dialer: &Dialer,
     address: &str,
     (connect_timeout, timeout): (Duration, Duration),
     call: impl Fn(AuthChannel) -> F,
-) -> Result<T, tonic::Status>
-where
-    F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-{
+) -> Result<T, tonic::Status> {
     let dialing = async { dial(dialer, address, &dialer.bearer(address)?, connect_timeout).await };
     let (channel, diagnosis) = dialing.await.map_err(tonic::Status::unavailable)?;
     match with_timeout(timeout, call(channel)).await {

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::ids::{LeaseId, SessionId};
 use crate::lease::held_lease::{HeldLease, LeaseKind, ParentLease};
 use crate::lease::inner::{Inner, RenewalOutcome};
-use crate::loss::Loss;
+use crate::loss::{Loss, known_reason};
 use crate::runtime::with_timeout;
 use crate::types::LeaseClosed;
 use crate::wire::call::ceil_millis;
@@ -77,8 +77,7 @@ impl SessionCore {
     pub(crate) async fn attach(inner: &Arc<Inner>, id: SessionId) -> Result<Arc<Self>, Error> {
         let lease = LeaseId::from(id);
         let response = inner.get_session(&lease).await?;
-        let not_open =
-            |reason| Error::SessionLost { loss: Loss::SessionEnded { reason: crate::loss::known_reason(reason) } };
+        let not_open = |reason| Error::SessionLost { loss: Loss::SessionEnded { reason: known_reason(reason) } };
         let Some(info) = response.session.as_ref() else { return Err(not_open(response.reason())) };
         if info.namespace != inner.options.namespace {
             let problem = format!("{id} belongs to namespace {:?}, not {:?}", info.namespace, inner.options.namespace);
@@ -104,15 +103,8 @@ impl SessionCore {
         if attached {
             tracker.lease.mark_shared();
         }
-        Arc::new(Self {
-            inner: inner.clone(),
-            id,
-            tracker,
-            renewer_key,
-            attached,
-            closed: AtomicBool::new(false),
-            stop_watcher,
-        })
+        let closed = AtomicBool::new(false);
+        Arc::new(Self { inner: inner.clone(), id, tracker, renewer_key, attached, closed, stop_watcher })
     }
 
     pub(crate) fn lease(&self) -> &Arc<HeldLease> {
@@ -176,10 +168,8 @@ impl SessionCore {
         self.inner.spawner.spawn_tracked(async move {
             let release_held = || async {
                 let held = tracker.take_live_grants();
-                join_all(
-                    held.iter().map(|grants| inner.release_with_retries(&tracker.namespace, grants, &parent_lease)),
-                )
-                .await;
+                let namespace = &tracker.namespace;
+                join_all(held.iter().map(|grants| inner.release_with_retries(namespace, grants, &parent_lease))).await;
             };
             // In-flight acquires are now being aborted, but one of them may already have been granted.
             let release_late_grants = async {

@@ -11,7 +11,8 @@ use crate::error::Error;
 use crate::lease::client_core::ClientCore;
 use crate::runtime::with_timeout;
 
-type OpenResult = Option<Result<Arc<SessionCore>, Error>>;
+type SessionResult = Result<Arc<SessionCore>, Error>;
+type OpenResult = Option<SessionResult>;
 
 /// A session that is opened lazily by the first acquire that needs it. After a loss, the next acquire opens a new one.
 #[derive(Debug, Default)]
@@ -29,11 +30,7 @@ enum DefaultSessionState {
 
 impl DefaultSession {
     /// Returns a live session, waiting up to `timeout` for one to be opened.
-    pub(crate) async fn get_or_open(
-        &self,
-        shared: &Arc<ClientCore>,
-        timeout: Duration,
-    ) -> Result<Arc<SessionCore>, Error> {
+    pub(crate) async fn get_or_open(&self, shared: &Arc<ClientCore>, timeout: Duration) -> SessionResult {
         let mut opening = {
             let mut state = self.0.lock();
             match &*state {
@@ -67,7 +64,7 @@ impl DefaultSession {
 
     /// Records the result of opening the session, and returns the result for the waiting tasks. If the client is
     /// shutting down, the session is dropped, which closes it.
-    fn finish_open(&self, result: Result<Arc<SessionCore>, Error>) -> Result<Arc<SessionCore>, Error> {
+    fn finish_open(&self, result: SessionResult) -> SessionResult {
         let mut state = self.0.lock();
         if matches!(*state, DefaultSessionState::ShutDown) {
             drop(state);

@@ -50,10 +50,6 @@ impl SessionOptions {
 }
 
 fn process_metadata(note: &str) -> String {
-    let mut text = format!("host={} pid={}", host_name(), process_id());
-    if !note.is_empty() {
-        text.push_str(" note=");
-        text.push_str(note);
-    }
-    text
+    let label = if note.is_empty() { "" } else { " note=" };
+    format!("host={} pid={}{label}{note}", host_name(), process_id())
 }

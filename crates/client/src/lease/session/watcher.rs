@@ -72,9 +72,7 @@ async fn reconcile(inner: &Inner, tracker: &GrantTracker) {
     }
     let session = &tracker.lease.id;
     let response = Inner::retry_until_ok(|| inner.get_session(session)).await;
-    let Some(info) = response.session else {
-        return tracker.lease.mark_ended(response.reason());
-    };
+    let Some(info) = response.session else { return tracker.lease.mark_ended(response.reason()) };
     let held: BTreeSet<u64> = info.grants.iter().map(|grant| grant.token).collect();
     for (token, grants) in live {
         let name = grants.grants.iter().find(|grant| grant.token == token).map(|grant| grant.name.as_str());
