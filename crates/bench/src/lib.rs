@@ -7,11 +7,9 @@
 //!
 //! Dependencies point one way: `compare` uses `drivers`, and both use `load`, the load generator.
 
-use std::future::Future;
-
 use futures_util::future::BoxFuture;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_cli::local_cluster::LocalCluster;
 use leasehold_cli::output::print_notice;
 use leasehold_cli::secret::TemporarySecret;
 use leasehold_cli::signals::{self, Signals};
@@ -23,12 +21,14 @@ mod load;
 mod options;
 
 pub use drivers::etcd_client as etcd;
-pub use options::BenchCommand;
 
 use drivers::noop_server;
 use load::schedule::StopFlag;
 use load::{RunPlan, Workload, connection, local_cluster, report};
 use options::LoadArgs;
+
+/// A `bench` subcommand and its flags.
+pub type BenchCommand = options::BenchCommand<compare::CompareArgs>;
 
 /// Runs a `bench` subcommand.
 ///
@@ -47,11 +47,8 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     let Some((workload, load_args)) = command.workload() else {
         return Err(Failure::internal("unknown workload"));
     };
-    let connections = if matches!(workload, Workload::Sessions { .. }) {
-        load_args.connections
-    } else {
-        load_args.connections.min(load_args.callers)
-    };
+    let has_callers = !matches!(workload, Workload::Sessions { .. });
+    let connections = if has_callers { load_args.connections.min(load_args.callers) } else { load_args.connections };
     options::validate(&workload, load_args, connections)?;
     let stop = StopFlag::default();
     if !load_args.start {
@@ -61,10 +58,7 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     let secret = load_args.client.connection.has_secret().then(TemporarySecret::new).transpose()?;
     let flags: Vec<&str> = secret.iter().flat_map(|secret| ["--secret-file", secret.path()]).collect();
     let dialer = secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);
-    let mut nodes = LocalCluster::prepare(
-        local_cluster::NODES,
-        LocalClusterOptions { flags: &flags, ..local_cluster::cluster_options(None) },
-    )?;
+    let mut nodes = local_cluster::prepare(None, false, &flags)?;
     let result = run_until_signaled(&stop, async {
         local_cluster::start(&mut nodes, &dialer).await?;
         measure(workload, load_args, connections, Some((&nodes, &dialer)), &stop).await
@@ -117,7 +111,7 @@ async fn measure(
         print_notice(&format!("leasehold: wrote the plot to {}", path.display()));
     }
     if outcome.stats.completed() == 0 {
-        return Err(Failure::new(Exit::Unavailable, "unavailable: no operations completed during the measurement"));
+        return Err(Failure::unavailable("no operations completed during the measurement"));
     }
     Ok(Exit::Ok)
 }

@@ -7,7 +7,6 @@ use clap::{Args, Subcommand};
 use leasehold_cli::args::{ClientArgs, OutputArgs, parse_duration};
 use leasehold_cli::exit::Failure;
 
-use super::compare::CompareArgs;
 use super::drivers::noop_server::NoopServerArgs;
 use super::load::Workload;
 use super::load::connection::Target;
@@ -27,8 +26,9 @@ const WARM_UP_MAX: Duration = Duration::from_secs(60 * 60);
 /// Minimum duration of a run.
 const DURATION_MIN: Duration = Duration::from_millis(100);
 
+// `C` holds the flags of `compare`. It is a parameter because that module imports this one.
 #[derive(Debug, Subcommand)]
-pub enum BenchCommand {
+pub enum BenchCommand<C: Args> {
     /// Each client acquires and releases its own lock
     Uncontended(LoadArgs),
     /// All clients wait for the same few locks; counts handovers
@@ -42,7 +42,7 @@ pub enum BenchCommand {
     /// Leases expire while the next client waits; measures the delay from expiry to the next grant
     Expiry(ExpiryArgs),
     /// Run the same workload on Leasehold and other systems in turn, starting each cluster automatically
-    Compare(CompareArgs),
+    Compare(C),
     /// Run a no-op server that responds to acquires and releases immediately, for `compare --peers grpc`
     #[command(hide = true)]
     Hollow(NoopServerArgs),
@@ -168,7 +168,7 @@ impl LoadArgs {
     }
 }
 
-impl BenchCommand {
+impl<C: Args> BenchCommand<C> {
     /// Returns the workload and its flags, or `None` for `compare` and `hollow`.
     pub(super) fn workload(&self) -> Option<(Workload, &LoadArgs)> {
         Some(match self {
@@ -223,6 +223,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::BenchCommand;
 
     #[derive(Debug, Parser)]
     struct TestCli {

@@ -3,6 +3,7 @@
 //! Starts a cluster of each system and measures the systems in turn, over several rounds. Each ratio compares two
 //! throughputs from the same round.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ const TRIAL_PASSES: u32 = 2;
 const ROUNDS_MAX: usize = 1_000;
 
 /// A system that Leasehold is compared with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, clap::ValueEnum)]
 pub(super) enum Peer {
     Etcd,
     Redis,
@@ -95,6 +96,13 @@ pub struct CompareArgs {
     svg: Option<PathBuf>,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+impl CompareArgs {
+    fn job(&self, connections: usize, warm_up: Duration, duration: Duration) -> Job {
+        let Self { workload, callers: clients, locks, ttl, target, unary, .. } = *self;
+        Job { workload, clients, connections, locks, ttl, warm_up, duration, target, unary }
+    }
 }
 
 /// A running system under test.
@@ -188,20 +196,16 @@ impl Peer {
     }
 
     fn validate(self, workload: CompareWorkload, unary: bool) -> Result<(), Failure> {
+        let is_uncontended = workload == CompareWorkload::Uncontended;
         match self {
-            Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk
-                if workload != CompareWorkload::Uncontended =>
-            {
-                Err(Failure::usage(
-                    "--peers: dapr-grpc, dapr-http, hold, leasehold-redis and disk require --workload uncontended",
-                ))
-            }
-            Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk => Ok(()),
-            Self::Grpc if workload != CompareWorkload::Uncontended || !unary => {
+            _ if (self.is_leasehold_api() || self == Self::Disk) && !is_uncontended => Err(Failure::usage(
+                "--peers: dapr-grpc, dapr-http, hold, leasehold-redis and disk require --workload uncontended",
+            )),
+            Self::Grpc if !is_uncontended || !unary => {
                 Err(Failure::usage("--peers: grpc has no locks, so it requires --workload uncontended and --unary"))
             }
-            Self::Grpc => Ok(()),
-            Self::LeaseholdTls => Ok(()),
+            Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor => Ok(()),
+            Self::Disk | Self::Grpc | Self::LeaseholdTls => Ok(()),
             Self::Etcd => etcd::find_binary().map(drop),
             Self::Redis => redis::find_binary().map(drop),
             Self::Zookeeper if workload == CompareWorkload::Contended => Err(Failure::usage(
@@ -212,15 +216,9 @@ impl Peer {
     }
 }
 
-pub(super) async fn run(args: CompareArgs) -> Result<Exit, Failure> {
-    let mut args = args;
-    let mut seen = Vec::new();
-    args.peers.retain(|peer| {
-        !seen.contains(peer) && {
-            seen.push(*peer);
-            true
-        }
-    });
+pub(super) async fn run(mut args: CompareArgs) -> Result<Exit, Failure> {
+    let mut seen = HashSet::new();
+    args.peers.retain(|peer| seen.insert(*peer));
     args.connections.sort_unstable();
     args.connections.dedup();
     options::validate_clients_per_connection(args.callers, args.connections[0])?;
@@ -262,24 +260,13 @@ pub(super) async fn run(args: CompareArgs) -> Result<Exit, Failure> {
 
 /// Finds the best connection count for each system, then runs the rounds.
 async fn compare(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &StopFlag) -> Result<(), Failure> {
-    let job = |connections: usize, warm_up: Duration, duration: Duration| Job {
-        workload: args.workload,
-        clients: args.callers,
-        connections,
-        locks: args.locks,
-        ttl: args.ttl,
-        warm_up,
-        duration,
-        target: args.target,
-        unary: args.unary,
-    };
     for pass in 0..TRIAL_PASSES {
         for measured in &mut *systems {
             for (position, connections) in args.connections.iter().enumerate() {
                 if stop.is_requested() {
                     return Ok(());
                 }
-                let job = job(*connections, TRIAL_WARM_UP, TRIAL_DURATION.min(args.seconds));
+                let job = args.job(*connections, TRIAL_WARM_UP, TRIAL_DURATION.min(args.seconds));
                 let rate = measured.system.measure(&job, stop).await?.throughput();
                 if pass == 0 {
                     measured.trials.push((*connections, 0.0));
@@ -291,10 +278,8 @@ async fn compare(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &Stop
     for measured in &mut *systems {
         let best = measured.trials.iter().max_by(|one, other| one.1.total_cmp(&other.1));
         measured.connections = best.map_or(1, |(connections, _)| *connections);
-        print_notice(&format!(
-            "leasehold: {}: fastest with {} connections",
-            measured.description.name, measured.connections
-        ));
+        let name = measured.description.name;
+        print_notice(&format!("leasehold: {name}: fastest with {} connections", measured.connections));
     }
     let clock = Clock::system();
     let start = clock.now();
@@ -305,7 +290,7 @@ async fn compare(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &Stop
             }
             let index = (round + position) % systems.len();
             let measured = &mut systems[index];
-            let job = job(measured.connections, args.warm_up, args.seconds);
+            let job = args.job(measured.connections, args.warm_up, args.seconds);
             let stats = measured.system.measure(&job, stop).await?;
             measured.rounds.push(stats);
         }

@@ -19,19 +19,15 @@ impl Spread {
         numbers.sort_by(f64::total_cmp);
         let (min, max) = (*numbers.first()?, *numbers.last()?);
         let median = f64::midpoint(numbers[(numbers.len() - 1) / 2], numbers[numbers.len() / 2]);
-        Some(Self {
-            median: round_to_thousandths(median),
-            min: round_to_thousandths(min),
-            max: round_to_thousandths(max),
-        })
+        let [median, min, max] = [median, min, max].map(round_to_thousandths);
+        Some(Self { median, min, max })
     }
 }
 
 /// Returns the spread of `ours / theirs` across rounds. Skips rounds in which the other system completed no operations.
 pub(super) fn per_round_ratios(ours: &[f64], theirs: &[f64]) -> Option<Spread> {
-    Spread::from_samples(
-        ours.iter().zip(theirs).filter(|(_, theirs)| **theirs > 0.0).map(|(ours, theirs)| ours / theirs),
-    )
+    let rounds = ours.iter().zip(theirs).filter(|(_, theirs)| **theirs > 0.0);
+    Spread::from_samples(rounds.map(|(ours, theirs)| ours / theirs))
 }
 
 #[cfg(test)]

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::exit::Failure;
 use leasehold_cli::output::{self, Format, print_notice};
 use serde::Serialize;
 
 use super::ratios::{Spread, per_round_ratios};
 use super::{CompareArgs, MeasuredSystem};
-use crate::drivers::Job;
+use crate::drivers::SystemDescription;
 use crate::load::plot::{Plot, Series};
-use crate::load::report::{LatencyJson, latencies_json, percentile_series, round_to_thousandths};
+use crate::load::report::{LatencyJson, format_quantile, latencies_json, percentile_series, round_to_thousandths};
 use crate::load::stats::{LatencyKind, Stats};
 
 /// The output of `-o json`.
@@ -88,21 +88,11 @@ pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(
     let ratios: BTreeMap<_, _> =
         peers.iter().map(|peer| (peer.description.name, per_round_ratios(&ours, &round_throughputs(peer)))).collect();
     let totals: Vec<Stats> = measured.iter().map(merged_stats).collect();
-    let workload = Job {
-        workload: args.workload,
-        clients: args.callers,
-        connections: 1,
-        locks: args.locks,
-        ttl: args.ttl,
-        warm_up: args.warm_up,
-        duration: args.seconds,
-        target: args.target,
-        unary: args.unary,
-    }
-    .to_load_workload();
+    let workload = args.job(1, args.warm_up, args.seconds).to_load_workload();
     match args.output.output {
         Format::Json => {
             let systems = measured.iter().zip(&totals);
+            let systems = systems.map(|(system, totals)| (system.description.name, SystemJson::new(system, totals)));
             output::print_json(&CompareJson {
                 workload: workload.name(),
                 unit: workload.unit(),
@@ -110,9 +100,7 @@ pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(
                 rounds: args.rounds,
                 seconds: args.seconds.as_secs_f64(),
                 ratios,
-                systems: systems
-                    .map(|(entry, totals)| (entry.description.name, SystemJson::new(entry, totals)))
-                    .collect(),
+                systems: systems.collect(),
             })?;
         }
         Format::Table => print_table(measured, &totals, &ratios, workload.unit()),
@@ -127,8 +115,8 @@ pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(
         print_notice(&format!("leasehold: wrote the plot to {}", path.display()));
     }
     if let Some((idle, _)) = measured.iter().zip(&totals).find(|(_, totals)| totals.completed() == 0) {
-        let message = format!("unavailable: {} completed no operations during the measurement", idle.description.name);
-        return Err(Failure::new(Exit::Unavailable, message));
+        let name = idle.description.name;
+        return Err(Failure::unavailable(format!("{name} completed no operations during the measurement")));
     }
     Ok(())
 }
@@ -140,16 +128,9 @@ fn print_table(measured: &[MeasuredSystem], totals: &[Stats], ratios: &BTreeMap<
         })
     };
     let row = |(system, totals): (&MeasuredSystem, &Stats)| {
-        let primary = [LatencyKind::DeniedTryLock, LatencyKind::Acquire]
-            .into_iter()
-            .find_map(|kind| totals.latencies().get(&kind));
-        let at = |quantile: f64| {
-            primary.map_or_else(String::new, |histogram| {
-                #[expect(clippy::cast_precision_loss, reason = "latencies are bounded far below 2^53")]
-                let millis = histogram.value_at_quantile(quantile) as f64 / 1_000.0;
-                format!("{millis:.3}")
-            })
-        };
+        let kinds = [LatencyKind::DeniedTryLock, LatencyKind::Acquire];
+        let primary = kinds.iter().find_map(|kind| totals.latencies().get(kind));
+        let at = |quantile| primary.map_or_else(String::new, |histogram| format_quantile(histogram, quantile));
         let ratio = ratios.get(system.description.name).copied().flatten();
         [
             system.description.name.to_owned(),
@@ -167,11 +148,8 @@ fn print_table(measured: &[MeasuredSystem], totals: &[Stats], ratios: &BTreeMap<
         measured.iter().zip(totals).map(row),
     );
     for system in measured {
-        let description = &system.description;
-        print_notice(&format!(
-            "leasehold: {} {}: {}; {}",
-            description.name, description.version, description.durability, description.operations
-        ));
+        let SystemDescription { name, version, durability, operations } = &system.description;
+        print_notice(&format!("leasehold: {name} {version}: {durability}; {operations}"));
     }
 }
 

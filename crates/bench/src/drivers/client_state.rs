@@ -88,16 +88,15 @@ impl ClientState {
         match (reply, self.job_state.workload) {
             (Reply::Acquired, workload) => {
                 stats.record_latency(LatencyKind::Acquire, latency, now);
-                let handover = self
-                    .shared_lock_index
-                    .and_then(|lock| self.job_state.shared_locks[lock].record_handover(self.job_state.origin, now));
+                let JobState { shared_locks, origin, .. } = &*self.job_state;
+                let handover = self.shared_lock_index.and_then(|lock| shared_locks[lock].record_handover(*origin, now));
                 match workload {
                     CompareWorkload::Uncontended => {}
                     CompareWorkload::Contended => {
                         stats.record_completed(1, now);
-                        handover
-                            .into_iter()
-                            .for_each(|latency| stats.record_latency(LatencyKind::Handover, latency, now));
+                        if let Some(latency) = handover {
+                            stats.record_latency(LatencyKind::Handover, latency, now);
+                        }
                     }
                     CompareWorkload::TryBusy => stats.record_error("a held lock was granted again"),
                 }

@@ -9,8 +9,7 @@ use leasehold_cli::exit::Failure;
 use leasehold_client::clock::Clock;
 use tokio::task::JoinSet;
 
-use super::processes::unavailable;
-use super::{Job, SystemDescription};
+use super::{Job, SystemDescription, merge_stats};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::{LatencyKind, Stats};
 
@@ -42,14 +41,10 @@ impl DiskBaseline {
         for index in 0..WRITERS {
             let (path, schedule) = (self.dir.join(format!("append-{index}")), schedule.clone());
             // The three writers model one replicated log, so only one of them counts cycles.
-            writers.spawn_blocking(move || append_and_sync(&path, &schedule, index == 0));
+            let append = move || append_and_sync(&path, &schedule, index == 0);
+            writers.spawn_blocking(move || append().map_err(|error| format!("disk: {error}")));
         }
-        let mut stats = Stats::default();
-        while let Some(writer) = writers.join_next().await {
-            let result = writer.map_err(|error| Failure::internal(error.to_string()))?;
-            stats.merge(&result.map_err(|error| unavailable(&format!("disk: {error}")))?);
-        }
-        Ok(stats)
+        merge_stats(writers).await
     }
 }
 

@@ -1,7 +1,6 @@
 //! Driver for etcd: three nodes from the Debian package, with default timing settings.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
 use leasehold_client::clock::Clock;
@@ -9,15 +8,14 @@ use tokio::process::Command;
 
 use super::client_state::{ClientState, JobState, Reply, Request};
 use super::etcd_client::{EtcdClient, server_args};
-use super::processes::{ChildProcesses, find_in_path, free_ports, unavailable, version_line};
+use super::processes::{ChildProcesses, find_in_path, free_ports, version_line};
 use super::unary::{self, UnaryClient};
-use super::{CompareWorkload, Job, SystemDescription};
+use super::{CONNECT_TIMEOUT, CompareWorkload, Job, SystemDescription};
 use crate::load::connection::{Target, dial};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
 
 const NODES: usize = 3;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Etcd {
     pub(crate) processes: ChildProcesses,
@@ -66,23 +64,19 @@ impl Etcd {
 
     /// Returns the addresses of the nodes selected by `target`.
     async fn target_addresses(&self, target: Target) -> Result<Vec<String>, Failure> {
-        let leader_index =
-            || async { find_leader_index(&self.addresses).await.ok_or_else(|| unavailable("etcd has no leader")) };
-        Ok(match target {
-            Target::All => self.addresses.clone(),
-            Target::Leader => vec![self.addresses[leader_index().await?].clone()],
-            Target::Follower => {
-                let leader = leader_index().await?;
-                let others = self.addresses.iter().enumerate().filter(|(index, _)| *index != leader);
-                others.map(|(_, address)| address.clone()).collect()
-            }
-        })
+        if target == Target::All {
+            return Ok(self.addresses.clone());
+        }
+        let leader = find_leader_index(&self.addresses).await;
+        let leader = leader.ok_or_else(|| Failure::unavailable("etcd has no leader"))?;
+        let is_wanted = |index: &usize| (*index == leader) == (target == Target::Leader);
+        Ok((0..NODES).filter(is_wanted).map(|index| self.addresses[index].clone()).collect())
     }
 
     pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
         self.processes.ensure_running()?;
         let targets = self.target_addresses(job.target).await?;
-        let to_failure = |problem: String| unavailable(&format!("etcd: {problem}"));
+        let to_failure = |problem: String| Failure::unavailable(format!("etcd: {problem}"));
         let mut clients = Vec::with_capacity(job.connections);
         for index in 0..job.connections {
             let address = &targets[index % targets.len()];
@@ -91,9 +85,9 @@ impl Etcd {
         let clock = Clock::system();
         let job_state = JobState::new(job, clock.now());
         let ttl_s = i64::try_from(job.ttl_outlasting_run().as_secs()).unwrap_or(i64::MAX);
-        let mut leases = Vec::new();
+
         let holder_lease = clients[0].lease_grant(ttl_s).await.map_err(to_failure)?;
-        leases.push(holder_lease);
+        let mut leases = vec![holder_lease];
         if job.workload == CompareWorkload::TryBusy {
             for lock in &job_state.shared_locks {
                 clients[0].create_if_absent(&lock.name, holder_lease).await.map_err(to_failure)?;
@@ -110,10 +104,8 @@ impl Etcd {
                     lease = client.clone().lease_grant(ttl_s).await.map_err(to_failure)?;
                     leases.push(lease);
                 }
-                lock_clients.push((
-                    EtcdLockClient { client: client.clone(), lease, key: Vec::new(), workload: job.workload },
-                    state,
-                ));
+                let client = EtcdLockClient { client: client.clone(), lease, key: Vec::new(), workload: job.workload };
+                lock_clients.push((client, state));
             }
         }
         let result = unary::drive(lock_clients, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop)).await;

@@ -254,8 +254,7 @@ impl EtcdClient {
 
     /// Revokes a lease, which deletes all keys attached to it.
     pub async fn lease_revoke(&mut self, id: i64) -> Result<(), String> {
-        let _response: Empty = self.call("/etcdserverpb.Lease/LeaseRevoke", LeaseIdRequest { id }).await?;
-        Ok(())
+        self.call::<_, Empty>("/etcdserverpb.Lease/LeaseRevoke", LeaseIdRequest { id }).await.map(drop)
     }
 
     /// Creates the key unless it exists. Returns whether it was created.
@@ -272,22 +271,18 @@ impl EtcdClient {
     pub async fn put_all(&mut self, keys: &[String], lease: i64) -> Result<(), String> {
         let put = |key: &String| PutRequest { key: key.as_bytes().to_vec(), value: Vec::new(), lease };
         let success = keys.iter().map(|key| RequestOp { put: Some(put(key)) }).collect();
-        let _response: TxnResponse =
-            self.call("/etcdserverpb.KV/Txn", TxnRequest { compare: Vec::new(), success }).await?;
-        Ok(())
+        self.call::<_, TxnResponse>("/etcdserverpb.KV/Txn", TxnRequest { compare: Vec::new(), success }).await.map(drop)
     }
 
     /// Adds a member with the peer address `peer` (`HOST:PORT`).
     pub async fn member_add(&mut self, peer: &str) -> Result<(), String> {
         let request = MemberAddRequest { peer_urls: vec![format!("http://{peer}")] };
-        let _response: Empty = self.call("/etcdserverpb.Cluster/MemberAdd", request).await?;
-        Ok(())
+        self.call::<_, Empty>("/etcdserverpb.Cluster/MemberAdd", request).await.map(drop)
     }
 
     /// Removes a member. `id` is the member id that the node reports.
     pub async fn member_remove(&mut self, id: u64) -> Result<(), String> {
-        let _response: Empty = self.call("/etcdserverpb.Cluster/MemberRemove", MemberRemoveRequest { id }).await?;
-        Ok(())
+        self.call::<_, Empty>("/etcdserverpb.Cluster/MemberRemove", MemberRemoveRequest { id }).await.map(drop)
     }
 
     /// Deletes the key. Returns whether it existed.
@@ -304,8 +299,7 @@ impl EtcdClient {
 
     /// Releases the lock owned by `key`.
     pub async fn unlock(&mut self, key: Vec<u8>) -> Result<(), String> {
-        let _response: Empty = self.call("/v3lockpb.Lock/Unlock", KeyRequest { key }).await?;
-        Ok(())
+        self.call::<_, Empty>("/v3lockpb.Lock/Unlock", KeyRequest { key }).await.map(drop)
     }
 }
 

@@ -14,12 +14,7 @@ use super::pipeline::WireCodec;
 /// Limit on the size of a response body. Expected responses are much smaller.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// Encodes requests and decodes responses for one HTTP connection.
-pub(crate) struct HttpCodec {
-    pub(crate) api: HttpApi,
-}
-
-/// A JSON lock API.
+/// A JSON lock API. Encodes requests and decodes responses for one HTTP connection.
 pub(crate) enum HttpApi {
     Dapr {
         expiry_s: i32,
@@ -85,9 +80,9 @@ fn hold_id(id_prefix: u64, lock: &str, number: u64) -> String {
     format!("{id_prefix:016x}{client_index:08x}{number:08x}")
 }
 
-impl WireCodec for HttpCodec {
+impl WireCodec for HttpApi {
     fn encode_request(&mut self, request: Request, state: &ClientState, out: &mut Vec<u8>) {
-        let (path, body) = self.api.path_and_body(request, &state.lock_name);
+        let (path, body) = self.path_and_body(request, &state.lock_name);
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: leasehold\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
             body.len()
@@ -108,7 +103,7 @@ impl WireCodec for HttpCodec {
         }
         let response = input.split_to(response_len);
         let body = String::from_utf8_lossy(&response[head_end + 4..]);
-        let reply = self.api.parse_reply(request, head.starts_with("http/1.1 200"), &body);
+        let reply = self.parse_reply(request, head.starts_with("http/1.1 200"), &body);
         reply.map(Some).ok_or_else(|| format!("unexpected response to {request:?}: {body}"))
     }
 }
@@ -123,7 +118,7 @@ mod tests {
         let (first, second) = (response(r#"{"success":true}"#), response(r#"{"status":1}"#));
         let mut input = BytesMut::from(first.as_bytes());
         input.extend_from_slice(&second.as_bytes()[..second.len() - 1]);
-        let mut http = HttpCodec { api: HttpApi::Dapr { expiry_s: 30 } };
+        let mut http = HttpApi::Dapr { expiry_s: 30 };
         assert_eq!(http.decode_reply(Request::Acquire, &mut input), Ok(Some(Reply::Acquired)));
         assert_eq!(http.decode_reply(Request::Release, &mut input), Ok(None));
         input.extend_from_slice(b"}");

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::{Addresses, LocalCluster, LocalClusterOptions};
+use leasehold_cli::local_cluster::{Addresses, LocalCluster};
 use leasehold_cli::secret::TemporarySecret;
 use leasehold_client::ClientOptions;
 use leasehold_platform::net::Dialer;
@@ -13,8 +13,7 @@ use super::leasehold_apis::DAPR_STORE;
 use super::{Job, SystemDescription};
 use crate::load::schedule::StopFlag;
 use crate::load::stats::Stats;
-use crate::load::{self, RunPlan};
-use crate::load::{connection, local_cluster};
+use crate::load::{self, RunPlan, connection, local_cluster};
 
 pub(crate) struct Leasehold {
     nodes: LocalCluster,
@@ -26,9 +25,7 @@ impl Leasehold {
     /// Starts the nodes. If `with_all_apis` is set, they also serve Dapr's lock API and the Redis protocol.
     pub(crate) async fn start(dir: &Path, with_all_apis: bool) -> Result<Self, Failure> {
         let flags: &[&str] = if with_all_apis { &["--dapr-store", DAPR_STORE] } else { &[] };
-        let cluster_options =
-            LocalClusterOptions { flags, redis: with_all_apis, ..local_cluster::cluster_options(Some(dir)) };
-        let mut nodes = LocalCluster::prepare(local_cluster::NODES, cluster_options)?;
+        let mut nodes = local_cluster::prepare(Some(dir), with_all_apis, flags)?;
         local_cluster::start(&mut nodes, &Dialer::tcp()).await?;
         Ok(Self { nodes, secret: None })
     }
@@ -36,22 +33,15 @@ impl Leasehold {
     /// Starts the nodes with TLS on all connections.
     pub(crate) async fn start_encrypted(dir: &Path) -> Result<Self, Failure> {
         let secret = TemporarySecret::new()?;
-        let cluster_options = LocalClusterOptions {
-            flags: &["--secret-file", secret.path()],
-            ..local_cluster::cluster_options(Some(dir))
-        };
-        let mut nodes = LocalCluster::prepare(local_cluster::NODES, cluster_options)?;
+        let mut nodes = local_cluster::prepare(Some(dir), false, &["--secret-file", secret.path()])?;
         local_cluster::start(&mut nodes, &secret.dialer()).await?;
         Ok(Self { nodes, secret: Some(secret) })
     }
 
-    fn dialer(&self) -> Dialer {
-        self.secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer)
-    }
-
     pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
         self.nodes.check_none_exited()?;
-        let options = ClientOptions { dialer: self.dialer(), ..ClientOptions::new(self.nodes.endpoints()) };
+        let dialer = self.secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);
+        let options = ClientOptions { dialer, ..ClientOptions::new(self.nodes.endpoints()) };
         let addresses = connection::target_addresses(&options, job.target).await?;
         run_job(job, addresses, &options.dialer, options.connect_timeout, stop).await
     }

@@ -1,23 +1,19 @@
 //! Drives the same Leasehold nodes through their other APIs: Dapr's lock API, JSON holds and the Redis protocol.
 
-use std::time::Duration;
-
 use leasehold_cli::exit::Failure;
 use leasehold_cli::local_cluster::Addresses;
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
-use leasehold_platform::names;
 use leasehold_proto::dapr::dapr_client::DaprClient;
 use leasehold_proto::dapr::unlock_response::Status;
 use leasehold_proto::dapr::{TryLockRequest, UnlockRequest};
 use tonic::transport::Channel;
 
 use super::client_state::{ClientState, JobState, Reply, Request};
-use super::http::{HttpApi, HttpCodec};
+use super::http::HttpApi;
 use super::pipeline::{self, PipelinedConnection};
-use super::processes::unavailable;
 use super::unary::{self, UnaryClient};
-use super::{Job, SystemDescription, redis};
+use super::{CONNECT_TIMEOUT, Job, SystemDescription, redis};
 use crate::load::connection::{self, dial};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
@@ -26,7 +22,6 @@ use crate::load::stats::Stats;
 pub(crate) const DAPR_STORE: &str = "lockstore";
 /// The lock owner sent to these APIs.
 pub(crate) const OWNER: &str = "leasehold-bench";
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A lock API other than the native gRPC one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +64,7 @@ impl LeaseholdApi {
         if self.protocol == Protocol::Redis {
             return redis::run_job(&addresses, job, stop).await;
         }
-        let to_failure = |problem: String| unavailable(&format!("{}: {problem}", self.describe().name));
+        let to_failure = |problem: String| Failure::unavailable(format!("{}: {problem}", self.describe().name));
         let clock = Clock::system();
         let states = JobState::new(job, clock.now()).client_states(job);
         let expiry_s = i32::try_from(job.ttl.as_secs()).unwrap_or(i32::MAX).max(1);
@@ -85,10 +80,9 @@ impl LeaseholdApi {
         }
         let mut connections = Vec::with_capacity(job.connections);
         for index in 0..job.connections {
-            let stream = names::connect(address(index)).await.map_err(|error| to_failure(error.to_string()))?;
-            stream.set_nodelay(true).map_err(|error| to_failure(error.to_string()))?;
+            let stream = pipeline::connect(address(index)).await.map_err(to_failure)?;
             let api = if self.protocol == Protocol::Hold { HttpApi::hold(job.ttl) } else { HttpApi::Dapr { expiry_s } };
-            connections.push(PipelinedConnection { stream, codec: HttpCodec { api } });
+            connections.push(PipelinedConnection { stream, codec: api });
         }
         pipeline::drive(connections, states, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop)).await
     }

@@ -3,8 +3,13 @@
 
 use std::time::Duration;
 
+use leasehold_cli::exit::Failure;
+use tokio::task::JoinSet;
+
 use crate::load::Workload;
 use crate::load::connection::Target;
+use crate::load::schedule::Schedule;
+use crate::load::stats::Stats;
 
 mod client_state;
 pub(crate) mod disk;
@@ -20,6 +25,8 @@ pub(crate) mod processes;
 pub(crate) mod redis;
 mod unary;
 pub(crate) mod zookeeper;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Workloads that several systems can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -67,4 +74,23 @@ pub(crate) struct SystemDescription {
     pub(crate) durability: &'static str,
     /// The operations used to acquire and release a lock.
     pub(crate) operations: &'static str,
+}
+
+/// Tasks that each return their stats, or the reason why the system is unavailable.
+type ClientTasks = JoinSet<Result<Stats, String>>;
+
+/// Waits for all tasks and merges their stats.
+async fn merge_stats(mut tasks: ClientTasks) -> Result<Stats, Failure> {
+    let mut stats = Stats::default();
+    while let Some(task) = tasks.join_next().await {
+        stats.merge(&task.map_err(|error| Failure::internal(error.to_string()))?.map_err(Failure::unavailable)?);
+    }
+    Ok(stats)
+}
+
+/// Like `merge_stats`, but fails if a task is still running `drain` after the end of the schedule.
+async fn merge_stats_in_time(tasks: ClientTasks, schedule: &Schedule, drain: Duration) -> Result<Stats, Failure> {
+    let timeout = schedule.window.ends_at.since(schedule.clock.now()) + drain;
+    let result = tokio::time::timeout(timeout, merge_stats(tasks)).await;
+    result.unwrap_or_else(|_| Err(Failure::unavailable("clients did not finish in time")))
 }

@@ -1,19 +1,16 @@
 //! Driver for the no-op gRPC server (`noop_server.rs`), which gives the upper bound for any service that uses unary calls.
 
 use std::path::Path;
-use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
 use leasehold_platform::net::Dialer;
 use tokio::process::Command;
 
 use super::processes::{ChildProcesses, free_ports};
-use super::{Job, SystemDescription, leasehold};
+use super::{CONNECT_TIMEOUT, Job, SystemDescription, leasehold};
 use crate::load::connection::dial;
 use crate::load::schedule::StopFlag;
 use crate::load::stats::Stats;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct NoopGrpc {
     pub(crate) processes: ChildProcesses,
@@ -28,9 +25,8 @@ impl NoopGrpc {
         let mut processes = ChildProcesses::default();
         let mut command = Command::new(program);
         processes.start("grpc", dir, command.args(["bench", "hollow", "--listen", &address]))?;
-        processes
-            .wait_until("the gRPC server to listen", || async { dial(&address, CONNECT_TIMEOUT).await.ok() })
-            .await?;
+        let is_up = || async { dial(&address, CONNECT_TIMEOUT).await.ok() };
+        processes.wait_until("the gRPC server to listen", is_up).await?;
         Ok(Self { processes, address })
     }
 

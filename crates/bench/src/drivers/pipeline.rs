@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use leasehold_cli::exit::Failure;
+use leasehold_platform::names;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::client_state::{ClientState, Reply, Request};
-use super::processes::unavailable;
 use crate::load::schedule::Schedule;
 use crate::load::stats::Stats;
 
@@ -34,6 +34,13 @@ pub(crate) struct PipelinedConnection<D> {
     pub(crate) codec: D,
 }
 
+/// Opens a TCP connection that sends each write immediately.
+pub(crate) async fn connect(address: &str) -> Result<TcpStream, String> {
+    let stream = names::connect(address).await.map_err(|error| error.to_string())?;
+    stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    Ok(stream)
+}
+
 /// Runs all connections until the schedule ends.
 pub(crate) async fn drive<D: WireCodec>(
     connections: Vec<PipelinedConnection<D>>,
@@ -44,19 +51,7 @@ pub(crate) async fn drive<D: WireCodec>(
     for (connection, states) in connections.into_iter().zip(states) {
         tasks.spawn(run_connection(connection, states, schedule.clone()));
     }
-    let join_all = async {
-        let mut stats = Stats::default();
-        while let Some(task) = tasks.join_next().await {
-            let result = task.map_err(|error| Failure::internal(error.to_string()))?;
-            stats.merge(&result.map_err(|problem| unavailable(&problem))?);
-        }
-        Ok(stats)
-    };
-    let timeout = schedule.window.ends_at.since(schedule.clock.now()) + DRAIN_TIMEOUT;
-    match tokio::time::timeout(timeout, join_all).await {
-        Ok(stats) => stats,
-        Err(_) => Err(unavailable("clients did not finish in time")),
-    }
+    super::merge_stats_in_time(tasks, schedule, DRAIN_TIMEOUT).await
 }
 
 async fn run_connection<D: WireCodec>(
@@ -82,8 +77,7 @@ async fn run_connection<D: WireCodec>(
             stream.write_all(&out).await.map_err(|error| error.to_string())?;
             out.clear();
         }
-        let read = stream.read_buf(&mut input).await.map_err(|error| error.to_string())?;
-        if read == 0 {
+        if stream.read_buf(&mut input).await.map_err(|error| error.to_string())? == 0 {
             return Err("the connection was closed".to_owned());
         }
         let now = schedule.clock.now();

@@ -2,13 +2,12 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::future::Future;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::exit::Failure;
 use tokio::process::{Child, Command};
 
 /// Time allowed for a system to start serving.
@@ -32,7 +31,7 @@ struct ChildProcess {
 impl ChildProcesses {
     /// Spawns a process and redirects its output to a log file in `dir`.
     pub(crate) fn start(&mut self, name: &str, dir: &Path, command: &mut Command) -> Result<(), Failure> {
-        let to_failure = |error: std::io::Error| unavailable(&format!("cannot start {name}: {error}"));
+        let to_failure = |error: std::io::Error| Failure::unavailable(format!("cannot start {name}: {error}"));
         let log = dir.join(format!("{name}.log"));
         let file = File::create(&log).map_err(to_failure)?;
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(to_failure)?).stderr(file);
@@ -66,10 +65,8 @@ impl ChildProcesses {
         };
         let result = tokio::time::timeout(STARTUP_TIMEOUT, polling).await;
         result.unwrap_or_else(|_| {
-            Err(unavailable(&format!(
-                "timed out after {STARTUP_TIMEOUT:?} waiting for {description}{}",
-                self.log_tails()
-            )))
+            let tails: String = self.0.iter().map(|process| log_tail(&process.log)).collect();
+            Err(Failure::unavailable(format!("timed out after {STARTUP_TIMEOUT:?} waiting for {description}{tails}")))
         })
     }
 
@@ -78,14 +75,10 @@ impl ChildProcesses {
         for process in &mut self.0 {
             if let Ok(Some(status)) = process.child.try_wait() {
                 let (name, tail) = (process.name.clone(), log_tail(&process.log));
-                return Err(unavailable(&format!("{name} exited: {status}{tail}")));
+                return Err(Failure::unavailable(format!("{name} exited: {status}{tail}")));
             }
         }
         Ok(())
-    }
-
-    fn log_tails(&self) -> String {
-        self.0.iter().map(|process| log_tail(&process.log)).collect()
     }
 
     /// Kills all processes and waits for them to exit.
@@ -104,16 +97,12 @@ fn log_tail(log: &Path) -> String {
     last.iter().map(|line| format!("\n  {line}")).collect()
 }
 
-pub(crate) fn unavailable(problem: &str) -> Failure {
-    Failure::new(Exit::Unavailable, format!("unavailable: {problem}"))
-}
-
 /// Looks up `program` in `PATH`. The error names the Debian package that provides it.
 pub(crate) fn find_in_path(program: &str, package: &str) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file());
     found.ok_or_else(|| {
-        unavailable(&format!("{program} not found in PATH; install it (Debian: apt-get install {package})"))
+        Failure::unavailable(format!("{program} not found in PATH; install it (Debian: apt-get install {package})"))
     })
 }
 
@@ -128,9 +117,7 @@ pub(crate) async fn version_line(program: &Path, flag: &str) -> String {
 pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
     let to_failure = |error: std::io::Error| Failure::internal(format!("no free port: {error}"));
     // Keep all ports bound at the same time so that they are distinct.
-    let listeners = (0..count)
-        .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
-        .collect::<std::io::Result<Vec<_>>>()
-        .map_err(to_failure)?;
+    let listeners = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(to_failure));
+    let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
     listeners.iter().map(|listener| Ok(listener.local_addr().map_err(to_failure)?.port())).collect()
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use leasehold_cli::exit::Failure;
 use leasehold_client::clock::Clock;
-use leasehold_platform::names;
 use redis_protocol::resp2::decode::decode_bytes_mut;
 use redis_protocol::resp2::types::BytesFrame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,8 +13,8 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use super::client_state::{ClientState, JobState, Reply, Request};
-use super::pipeline::{self, PipelinedConnection, WireCodec};
-use super::processes::{ChildProcesses, find_in_path, free_ports, unavailable, version_line};
+use super::pipeline::{self, PipelinedConnection, WireCodec, connect};
+use super::processes::{ChildProcesses, find_in_path, free_ports, version_line};
 use super::{CompareWorkload, Job, SystemDescription};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
@@ -42,7 +41,7 @@ impl Redis {
         let program = find_binary()?;
         let port = free_ports(1)?[0];
         let dir = dir.join("redis");
-        std::fs::create_dir(&dir).map_err(|error| unavailable(&format!("{}: {error}", dir.display())))?;
+        std::fs::create_dir(&dir).map_err(|error| Failure::unavailable(format!("{}: {error}", dir.display())))?;
         let mut processes = ChildProcesses::default();
         let mut command = Command::new(&program);
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--daemonize", "no"]);
@@ -83,14 +82,13 @@ impl Redis {
 pub(crate) async fn run_job(addresses: &[String], job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
     let clock = Clock::system();
     let job_state = JobState::new(job, clock.now());
-    let to_failure = |problem: String| unavailable(&format!("redis: {problem}"));
+    let to_failure = |problem: String| Failure::unavailable(format!("redis: {problem}"));
     let mut first = connect(&addresses[0]).await.map_err(to_failure)?;
     let mut sha = String::new();
     for address in addresses {
         let mut stream = connect(address).await.map_err(to_failure)?;
-        let BytesFrame::BulkString(name) =
-            call(&mut stream, &["SCRIPT", "LOAD", UNLOCK_SCRIPT]).await.map_err(to_failure)?
-        else {
+        let reply = call(&mut stream, &["SCRIPT", "LOAD", UNLOCK_SCRIPT]).await.map_err(to_failure)?;
+        let BytesFrame::BulkString(name) = reply else {
             return Err(to_failure("the script was rejected".to_owned()));
         };
         sha = String::from_utf8_lossy(&name).into_owned();
@@ -117,12 +115,6 @@ pub(crate) async fn run_job(addresses: &[String], job: &Job, stop: &StopFlag) ->
     result
 }
 
-async fn connect(address: &str) -> Result<TcpStream, String> {
-    let stream = names::connect(address).await.map_err(|error| error.to_string())?;
-    stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    Ok(stream)
-}
-
 /// Sends one command on an idle connection and returns the reply.
 async fn call(stream: &mut TcpStream, args: &[&str]) -> Result<BytesFrame, String> {
     let round_trip = async {
@@ -139,9 +131,7 @@ async fn call(stream: &mut TcpStream, args: &[&str]) -> Result<BytesFrame, Strin
             }
         }
     };
-    tokio::time::timeout(CALL_TIMEOUT, round_trip)
-        .await
-        .unwrap_or_else(|_| Err(format!("no reply within {CALL_TIMEOUT:?}")))
+    tokio::time::timeout(CALL_TIMEOUT, round_trip).await.map_err(|_| format!("no reply within {CALL_TIMEOUT:?}"))?
 }
 
 /// Encodes a command as a RESP array of bulk strings.
@@ -158,8 +148,7 @@ fn decode(input: &mut BytesMut) -> Result<Option<BytesFrame>, String> {
     if input.is_empty() {
         return Ok(None);
     }
-    let decoded = decode_bytes_mut(input).map_err(|error| format!("invalid reply: {error}"))?;
-    match decoded {
+    match decode_bytes_mut(input).map_err(|error| format!("invalid reply: {error}"))? {
         Some((BytesFrame::Error(error), ..)) => Err(error.to_string()),
         Some((frame, ..)) => Ok(Some(frame)),
         None => Ok(None),

@@ -1,13 +1,12 @@
 //! Drives systems that use unary calls. Each client runs in its own task.
 
-use std::future::Future;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use leasehold_cli::exit::Failure;
 use tokio::task::JoinSet;
 
 use super::client_state::{ClientState, Reply, Request};
-use super::processes::unavailable;
 use crate::load::schedule::Schedule;
 use crate::load::stats::Stats;
 use crate::load::virtual_client::RETRY_DELAY;
@@ -28,21 +27,12 @@ pub(crate) async fn drive<C: UnaryClient>(
 ) -> Result<Stats, Failure> {
     let mut tasks = JoinSet::new();
     for (client, state) in clients {
-        tasks.spawn(run_client(client, state, schedule.clone()));
+        tasks.spawn(run_client(client, state, schedule.clone()).map(Ok));
     }
-    let join_all = async {
-        let mut stats = Stats::default();
-        while let Some(task) = tasks.join_next().await {
-            stats.merge(&task.map_err(|error| Failure::internal(error.to_string()))?);
-        }
-        Ok(stats)
-    };
-    let timeout = schedule.window.ends_at.since(schedule.clock.now()) + DRAIN_TIMEOUT;
-    let result = tokio::time::timeout(timeout, join_all).await;
-    result.unwrap_or_else(|_| Err(unavailable("clients did not finish in time")))
+    super::merge_stats_in_time(tasks, schedule, DRAIN_TIMEOUT).await
 }
 
-async fn run_client<C: UnaryClient>(mut client: C, mut state: ClientState, schedule: Schedule) -> Stats {
+async fn run_client(mut client: impl UnaryClient, mut state: ClientState, schedule: Schedule) -> Stats {
     let mut stats = Stats::default();
     stats.set_window(schedule.window);
     let now = schedule.clock.now();

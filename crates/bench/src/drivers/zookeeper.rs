@@ -15,11 +15,12 @@ use tokio::process::Command;
 
 use super::client_state::{ClientState, JobState, Reply, Request};
 use super::pipeline::{self, PipelinedConnection, WireCodec};
-use super::processes::{ChildProcesses, find_in_path, free_ports, unavailable};
+use super::processes::{ChildProcesses, find_in_path, free_ports};
 use super::{CompareWorkload, Job, SystemDescription};
 use crate::load::connection::Target;
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
+use crate::load::to_millis;
 
 const NODES: usize = 3;
 /// The server start script in the Debian package.
@@ -58,7 +59,7 @@ impl Zookeeper {
         let (peers, elections) = rest.split_at(NODES);
         let mut processes = ChildProcesses::default();
         for id in 1..=NODES {
-            let to_failure = |error: std::io::Error| unavailable(&format!("zookeeper-{id}: {error}"));
+            let to_failure = |error: std::io::Error| Failure::unavailable(format!("zookeeper-{id}: {error}"));
             let data = dir.join(format!("zookeeper-{id}"));
             std::fs::create_dir(&data).map_err(to_failure)?;
             std::fs::write(data.join("myid"), id.to_string()).map_err(to_failure)?;
@@ -97,7 +98,8 @@ impl Zookeeper {
         if target == Target::All {
             return Ok(self.addresses.clone());
         }
-        let modes = leader_flags(&self.addresses).await.ok_or_else(|| unavailable("zookeeper has no leader"))?;
+        let modes =
+            leader_flags(&self.addresses).await.ok_or_else(|| Failure::unavailable("zookeeper has no leader"))?;
         let wanted = |is_leader: bool| is_leader == (target == Target::Leader);
         let found = self.addresses.iter().zip(modes).filter(|(_, is_leader)| wanted(*is_leader));
         Ok(found.map(|(address, _)| address.clone()).collect())
@@ -105,13 +107,11 @@ impl Zookeeper {
 
     pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
         self.processes.ensure_running()?;
-        let to_failure = |problem: String| unavailable(&format!("zookeeper: {problem}"));
+        let to_failure = |problem: String| Failure::unavailable(format!("zookeeper: {problem}"));
         let targets = self.target_addresses(job.target).await?;
         let clock = Clock::system();
         let job_state = JobState::new(job, clock.now());
-        let session_ms = u64::try_from(job.ttl_outlasting_run().as_millis())
-            .unwrap_or(SESSION_TIMEOUT_MS_MAX)
-            .min(SESSION_TIMEOUT_MS_MAX);
+        let session_ms = to_millis(job.ttl_outlasting_run()).min(SESSION_TIMEOUT_MS_MAX);
         let mut holder = connect(&targets[0], session_ms).await.map_err(to_failure)?;
         if job.workload == CompareWorkload::TryBusy {
             for lock in &job_state.shared_locks {
@@ -159,9 +159,9 @@ async fn four_letter_command(address: &str, word: &str) -> Result<String, String
 
 /// Opens a connection with a new session.
 async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
-    let mut stream = names::connect(address).await.map_err(|error| error.to_string())?;
-    stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    let mut out = Vec::new();
+    let mut stream = pipeline::connect(address).await?;
+    // The first four bytes are a placeholder for the length.
+    let mut out = vec![0; 4];
     // Connect request: protocol version 0, last seen zxid 0, the session timeout, session id 0 (new session), an empty
     // password, not read-only.
     out.put_i32(0);
@@ -171,10 +171,8 @@ async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
     out.put_i32(16);
     out.put_bytes(0, 16);
     out.put_u8(0);
-    let mut framed = Vec::new();
-    framed.put_i32(i32::try_from(out.len()).unwrap_or(0));
-    framed.extend_from_slice(&out);
-    let response = call(&mut stream, &framed).await?;
+    write_length_prefix(&mut out);
+    let response = call(&mut stream, &out).await?;
     // The response starts with the protocol version and the negotiated timeout. A timeout of 0 means that the session
     // was rejected.
     let granted = response.get(4..8).map(|mut bytes| bytes.get_i32());

@@ -27,13 +27,8 @@ impl BusyLockHolder {
     pub(crate) fn new(shared: &Arc<SharedState>) -> Self {
         let mut request_ids = RequestIdGenerator::new();
         request_ids.start_new_request();
-        Self {
-            shared: Arc::clone(shared),
-            session: new_session_id(),
-            is_session_open: false,
-            held_count: 0,
-            request_ids,
-        }
+        let session = new_session_id();
+        Self { shared: Arc::clone(shared), session, is_session_open: false, held_count: 0, request_ids }
     }
 
     fn prepare(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
@@ -54,12 +49,8 @@ impl BusyLockHolder {
             return Step::Done;
         }
         let names = &remaining[..remaining.len().min(LOCKS_PER_ACQUIRE_MAX)];
-        Step::Send(self.request_ids.next_attempt(acquire(
-            &self.shared.namespace,
-            names,
-            LeaseSource::Session(&self.session),
-            None,
-        )))
+        let request = acquire(&self.shared.namespace, names, LeaseSource::Session(&self.session), None);
+        Step::Send(self.request_ids.next_attempt(request))
     }
 }
 

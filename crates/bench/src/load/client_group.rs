@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use leasehold_client::clock::Moment;
 use leasehold_platform::net::{AuthChannel, Dialer};
-use leasehold_proto::v1::Error;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation as OperationKind;
+use leasehold_proto::v1::{self, Error};
 use tokio::time::MissedTickBehavior;
+use tonic::Code;
 
-use super::connection::{OperationStream, dial_authenticated};
+use super::connection::{OperationStream, dial_with};
 use super::schedule::Schedule;
 use super::stats::Stats;
 use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient};
@@ -20,6 +21,9 @@ use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient
 /// Interval between checks for expired timers.
 const TICK_INTERVAL: Duration = Duration::from_millis(5);
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+/// The result of running a phase. The error is a human-readable message.
+pub(crate) type PhaseResult = Result<(), String>;
 
 pub(crate) struct ClientGroup {
     /// Candidate addresses. After a failure, the group moves on to the next one.
@@ -59,36 +63,22 @@ impl ClientGroup {
         let mut problem = "no address to connect to".to_owned();
         for offset in 0..addresses.len() {
             let address_index = (index + offset) % addresses.len();
-            match connect(&dialer, &addresses[address_index], unary, connect_timeout).await {
-                Ok((channel, stream)) => {
-                    let (addresses, clients) = (addresses.to_vec(), Vec::new());
-                    return Ok(Self {
-                        addresses,
-                        address_index,
-                        dialer,
-                        connect_timeout,
-                        channel,
-                        stream,
-                        clients,
-                        stats,
-                    });
-                }
+            let (channel, stream) = match connect(&dialer, &addresses[address_index], unary, connect_timeout).await {
+                Ok(connected) => connected,
                 Err(error) => {
                     stats.record_error(&format!("connect: {}", addresses[address_index]));
                     problem = error;
+                    continue;
                 }
-            }
+            };
+            let (addresses, clients) = (addresses.to_vec(), Vec::new());
+            return Ok(Self { addresses, address_index, dialer, connect_timeout, channel, stream, clients, stats });
         }
         Err(problem)
     }
 
     /// Runs all clients through one phase, using the stream.
-    pub(crate) async fn run_phase(
-        &mut self,
-        phase: Phase,
-        schedule: &Schedule,
-        deadline: Moment,
-    ) -> Result<(), String> {
+    pub(crate) async fn run_phase(&mut self, phase: Phase, schedule: &Schedule, deadline: Moment) -> PhaseResult {
         let result = self.run_event_loop(phase, schedule, deadline).await;
         if result.is_err() {
             // Drop the stream so that stale responses cannot leak into the next phase.
@@ -97,7 +87,7 @@ impl ClientGroup {
         result
     }
 
-    async fn run_event_loop(&mut self, phase: Phase, schedule: &Schedule, deadline: Moment) -> Result<(), String> {
+    async fn run_event_loop(&mut self, phase: Phase, schedule: &Schedule, deadline: Moment) -> PhaseResult {
         let count = self.clients.len();
         let mut state = PhaseState {
             phase,
@@ -109,7 +99,7 @@ impl ClientGroup {
         };
         let now = schedule.clock.now();
         for client_index in 0..count {
-            state.step_client(&mut self.clients, &mut self.stats, client_index, None, now);
+            state.step_client(self, client_index, None, now);
         }
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -126,7 +116,7 @@ impl ClientGroup {
                     Ok(Some(message)) => {
                         let now = schedule.clock.now();
                         for answer in message.answers {
-                            state.handle_response(&mut self.clients, &mut self.stats, answer.id, answer.answer, now)?;
+                            state.handle_response(self, answer, now)?;
                         }
                     }
                     ended => {
@@ -140,7 +130,7 @@ impl ClientGroup {
                     if now > deadline {
                         return Err(format!("{} of {count} clients did not finish in time", state.unfinished));
                     }
-                    state.wake_due_clients(&mut self.clients, &mut self.stats, now);
+                    state.wake_due_clients(self, now);
                 }
             }
         }
@@ -171,23 +161,18 @@ async fn connect(
     unary: bool,
     connect_timeout: Duration,
 ) -> Result<(AuthChannel, Option<OperationStream>), String> {
-    let channel = dial_authenticated(dialer, address, connect_timeout).await?;
+    // The channel attaches the client's access token, if any, to every call.
+    let bearer = dialer.bearer(address)?;
+    let channel = AuthChannel::new(dial_with(dialer, address, connect_timeout).await?, bearer);
     let stream = if unary { None } else { Some(OperationStream::open(channel.clone(), connect_timeout).await?) };
     Ok((channel, stream))
 }
 
 impl PhaseState<'_> {
-    fn step_client(
-        &mut self,
-        clients: &mut [Box<dyn VirtualClient>],
-        stats: &mut Stats,
-        client_index: usize,
-        response: Option<Answer>,
-        now: Moment,
-    ) {
+    fn step_client(&mut self, group: &mut ClientGroup, client_index: usize, response: Option<Answer>, now: Moment) {
         let is_ending = self.phase == Phase::Run && self.schedule.is_ending(now);
-        let mut context = StepContext { phase: self.phase, now, is_ending, stats };
-        match clients[client_index].step(&mut context, response) {
+        let mut context = StepContext { phase: self.phase, now, is_ending, stats: &mut group.stats };
+        match group.clients[client_index].step(&mut context, response) {
             Step::Send(operation) => {
                 self.in_flight[client_index] = true;
                 self.outbox.push((client_index as u64 + 1, operation));
@@ -197,38 +182,30 @@ impl PhaseState<'_> {
         }
     }
 
-    fn handle_response(
-        &mut self,
-        clients: &mut [Box<dyn VirtualClient>],
-        stats: &mut Stats,
-        id: u64,
-        response: Option<Answer>,
-        now: Moment,
-    ) -> Result<(), String> {
-        let client_index = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));
-        let Some(client_index) = client_index.filter(|client_index| self.in_flight.get(*client_index) == Some(&true))
-        else {
-            stats.record_error("response to an unknown request");
+    fn handle_response(&mut self, group: &mut ClientGroup, answer: v1::Answer, now: Moment) -> PhaseResult {
+        let client_index = usize::try_from(answer.id).ok().and_then(|id| id.checked_sub(1));
+        let Some(client_index) = client_index.filter(|index| self.in_flight.get(*index) == Some(&true)) else {
+            group.stats.record_error("response to an unknown request");
             return Ok(());
         };
         self.in_flight[client_index] = false;
-        match response {
+        match answer.answer {
             Some(Answer::Error(error)) => {
-                record_rejection(&error, stats)?;
+                record_rejection(&error, &mut group.stats)?;
                 self.timers.push(Reverse((now.after(RETRY_DELAY), client_index)));
             }
-            response => self.step_client(clients, stats, client_index, response, now),
+            response => self.step_client(group, client_index, response, now),
         }
         Ok(())
     }
 
     /// Steps all clients whose timers have expired.
-    fn wake_due_clients(&mut self, clients: &mut [Box<dyn VirtualClient>], stats: &mut Stats, now: Moment) {
+    fn wake_due_clients(&mut self, group: &mut ClientGroup, now: Moment) {
         while let Some(Reverse((moment, client_index))) = self.timers.peek().copied()
             && moment <= now
         {
             self.timers.pop();
-            self.step_client(clients, stats, client_index, None, now);
+            self.step_client(group, client_index, None, now);
         }
     }
 
@@ -245,13 +222,11 @@ impl PhaseState<'_> {
 
 /// Records a rejection. Returns an error if it is not retryable.
 pub(crate) fn record_rejection(error: &Error, stats: &mut Stats) -> Result<(), String> {
-    let code = tonic::Code::from_i32(error.code);
+    let code = Code::from_i32(error.code);
     let reason = if error.reason.is_empty() { format!("{code:?}") } else { error.reason.clone() };
     stats.record_error(&reason);
     match code {
-        tonic::Code::InvalidArgument | tonic::Code::FailedPrecondition | tonic::Code::Unimplemented => {
-            Err(error.message.clone())
-        }
+        Code::InvalidArgument | Code::FailedPrecondition | Code::Unimplemented => Err(error.message.clone()),
         _ => Ok(()),
     }
 }

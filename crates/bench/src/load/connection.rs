@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::exit::Failure;
 use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
 use leasehold_platform::net::{AuthChannel, Dialer};
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
@@ -38,8 +38,7 @@ pub(crate) async fn target_addresses(options: &ClientOptions, target: Target) ->
     // Fetch the status even for `Target::All`, to distinguish a leaderless cluster from a slow one.
     let status = wait_for_healthy_status(options).await?;
     if !status.trouble.is_empty() {
-        let problem = format!("unavailable: {}; nothing was measured", status.trouble);
-        return Err(Failure::new(Exit::Unavailable, problem));
+        return Err(Failure::unavailable(format!("{}; nothing was measured", status.trouble)));
     }
     let role = match target {
         Target::All => return Ok(options.endpoints.clone()),
@@ -49,10 +48,7 @@ pub(crate) async fn target_addresses(options: &ClientOptions, target: Target) ->
     let nodes = status.nodes.iter().filter(|node| node.up && node.role() == role);
     let addresses: Vec<String> = nodes.map(|node| node.address.clone()).collect();
     if addresses.is_empty() {
-        return Err(Failure::new(
-            Exit::Unavailable,
-            "unavailable: no reachable node has the role selected by --target",
-        ));
+        return Err(Failure::unavailable("no reachable node has the role selected by --target"));
     }
     Ok(addresses)
 }
@@ -79,22 +75,12 @@ pub(crate) async fn dial(address: &str, timeout: Duration) -> Result<Channel, St
     dial_with(&Dialer::tcp(), address, timeout).await
 }
 
-async fn dial_with(dialer: &Dialer, address: &str, timeout: Duration) -> Result<Channel, String> {
+pub(crate) async fn dial_with(dialer: &Dialer, address: &str, timeout: Duration) -> Result<Channel, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| format!("{address}: {error}"))?
         .connect_timeout(timeout);
     let dialing = async { dialer.connect(&endpoint).await.map_err(|error| format!("{address}: {error}")) };
     with_timeout(timeout, address, dialing).await
-}
-
-/// Opens a connection that attaches the client's access token, if any, to every call.
-pub(crate) async fn dial_authenticated(
-    dialer: &Dialer,
-    address: &str,
-    timeout: Duration,
-) -> Result<AuthChannel, String> {
-    let bearer = dialer.bearer(address)?;
-    Ok(AuthChannel::new(dial_with(dialer, address, timeout).await?, bearer))
 }
 
 pub(crate) fn lock_service_client(channel: AuthChannel) -> LockServiceClient<AuthChannel> {

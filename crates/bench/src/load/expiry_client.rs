@@ -37,15 +37,10 @@ pub(crate) struct ExpiryClient {
 
 impl ExpiryClient {
     pub(crate) fn new(shared: &Arc<SharedState>, index: usize, ttl_ms: u64) -> Self {
-        Self {
-            shared: Arc::clone(shared),
-            lock_name: format!("{}expiry-{index}", shared.prefix),
-            ttl_ms,
-            request_ids: RequestIdGenerator::new(),
-            state: ExpiryState::Idle,
-            token: 0,
-            expires_at: None,
-        }
+        let shared = Arc::clone(shared);
+        let lock_name = format!("{}expiry-{index}", shared.prefix);
+        let request_ids = RequestIdGenerator::new();
+        Self { shared, lock_name, ttl_ms, request_ids, state: ExpiryState::Idle, token: 0, expires_at: None }
     }
 
     fn current_operation(&mut self) -> Operation {
@@ -97,10 +92,8 @@ impl ExpiryClient {
                 self.record_grant(context);
                 self.token = granted.grants.first().map_or(0, |grant| grant.token);
                 // The exact time of the grant is unknown, so renew the lease to get a known expiry time.
-                self.state = ExpiryState::Renewing { lease: granted.lease, sent_at: context.now };
-                if context.is_ending {
-                    self.state = ExpiryState::Releasing;
-                }
+                let renewing = ExpiryState::Renewing { lease: granted.lease, sent_at: context.now };
+                self.state = if context.is_ending { ExpiryState::Releasing } else { renewing };
                 Step::Send(self.current_operation())
             }
             (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(AcquireResult::WaitEnded(_)) })) => {

@@ -35,14 +35,8 @@ impl ExtraLockHolder {
         let mut request_ids = RequestIdGenerator::new();
         request_ids.start_new_request();
         shared.clients_preparing.fetch_add(1, Ordering::Relaxed);
-        Self {
-            shared: Arc::clone(shared),
-            index,
-            lock_count,
-            expires_at,
-            tokens: Vec::with_capacity(lock_count),
-            request_ids,
-        }
+        let tokens = Vec::with_capacity(lock_count);
+        Self { shared: Arc::clone(shared), index, lock_count, expires_at, tokens, request_ids }
     }
 
     fn lock_name(&self, lock_index: usize) -> String {

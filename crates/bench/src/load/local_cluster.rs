@@ -3,24 +3,20 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::exit::Failure;
 use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
 use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
 use leasehold_platform::net::Dialer;
 
-pub(crate) const NODES: u64 = 3;
+const NODES: u64 = 3;
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns options that put the nodes' data under `parent_dir`, or in the system's temporary directory.
-pub(crate) fn cluster_options(parent_dir: Option<&Path>) -> LocalClusterOptions<'_> {
-    LocalClusterOptions {
-        dir_prefix: "leasehold-bench-",
-        parent_dir,
-        prefer_default_ports: false,
-        redis: false,
-        flags: &[],
-    }
+/// Prepares a cluster whose data is under `parent_dir`, or in the system's temporary directory.
+pub(crate) fn prepare(parent_dir: Option<&Path>, redis: bool, flags: &[&str]) -> Result<LocalCluster, Failure> {
+    let dir_prefix = "leasehold-bench-";
+    let options = LocalClusterOptions { dir_prefix, parent_dir, prefer_default_ports: false, redis, flags };
+    LocalCluster::prepare(NODES, options)
 }
 
 /// Starts all nodes and waits until they have formed a cluster.
@@ -41,13 +37,8 @@ pub(crate) async fn start(nodes: &mut LocalCluster, dialer: &Dialer) -> Result<(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    match tokio::time::timeout(BOOTSTRAP_TIMEOUT, formed).await {
-        Ok(formed) => formed,
-        Err(_) => Err(Failure::new(
-            Exit::Unavailable,
-            format!("unavailable: the cluster did not form within {BOOTSTRAP_TIMEOUT:?}"),
-        )),
-    }
+    let result = tokio::time::timeout(BOOTSTRAP_TIMEOUT, formed).await;
+    result.map_err(|_| Failure::unavailable(format!("the cluster did not form within {BOOTSTRAP_TIMEOUT:?}")))?
 }
 
 async fn fetch_status(nodes: &LocalCluster, dialer: &Dialer) -> Result<StatusResponse, Failure> {

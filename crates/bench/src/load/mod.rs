@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::exit::Failure;
 use leasehold_client::TTL_DEFAULT;
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_platform::net::Dialer;
@@ -117,8 +117,10 @@ pub(crate) struct RunResult {
 /// Runs all phases. Cleanup runs even if an earlier phase fails.
 pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Failure> {
     let clock = Clock::system();
-    let mut groups = connect_groups(plan).await.map_err(unavailable)?;
-    assign_clients(plan, &clock, &mut groups);
+    let mut groups = connect_groups(plan).await.map_err(Failure::unavailable)?;
+    for (index, client) in create_clients(plan, clock.now()).into_iter().enumerate() {
+        groups[index % plan.connections].clients.push(client);
+    }
     let untimed = Schedule::starting_now(&clock, Duration::ZERO, Duration::ZERO, stop);
     let phase_timeout = PHASE_TIMEOUT + extra_locks_timeout(plan);
     let phase_deadline = |clock: &Clock| clock.now().after(phase_timeout);
@@ -135,17 +137,13 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
     let cleanup_result = run_phase(&mut groups, Phase::Cleanup, &untimed, phase_deadline(&clock), plan.unary).await;
     let mut stats = Stats::default();
     groups.iter().for_each(|group| stats.merge(&group.stats));
-    phase_result.and(cleanup_result).map_err(|problem| unavailable(append_error_counts(&problem, &stats)))?;
+    phase_result.and(cleanup_result).map_err(|problem| Failure::unavailable(append_error_counts(&problem, &stats)))?;
     Ok(RunResult { stats, leader_cpu_percent })
 }
 
 /// Returns the time allowed for acquiring or releasing the extra locks.
 fn extra_locks_timeout(plan: &RunPlan) -> Duration {
     Duration::from_secs((plan.extra_locks / EXTRA_LOCKS_PER_SECOND) as u64)
-}
-
-fn unavailable(problem: String) -> Failure {
-    Failure::new(Exit::Unavailable, format!("unavailable: {problem}"))
 }
 
 fn append_error_counts(problem: &str, stats: &Stats) -> String {
@@ -170,27 +168,16 @@ async fn connect_groups(plan: &RunPlan) -> Result<Vec<ClientGroup>, String> {
     Ok(groups.into_iter().map(|(_, group)| group).collect())
 }
 
-/// Creates the workload's clients and distributes them across the groups.
-fn assign_clients(plan: &RunPlan, clock: &Clock, groups: &mut [ClientGroup]) {
-    let clients = create_clients(plan, clock.now());
-    let count = groups.len();
-    for (index, client) in clients.into_iter().enumerate() {
-        groups[index % count].clients.push(client);
-    }
-}
-
 fn create_clients(plan: &RunPlan, now: Moment) -> Vec<Box<dyn VirtualClient>> {
     let prefix = format!("bench-{:08x}-", random::rng().random_range(0..=u32::MAX));
-    let names = |kind: &str, count: usize| -> Vec<String> {
-        (0..count).map(|index| format!("{prefix}{kind}-{index}")).collect()
-    };
+    let names = |kind: &str, count| (0..count).map(|index| format!("{prefix}{kind}-{index}")).collect::<Vec<_>>();
     let (contended, busy_locks) = match plan.workload {
         Workload::Contended { locks } => (names("contended", locks), Vec::new()),
         Workload::TryBusy { locks } => (Vec::new(), names("busy", locks)),
         Workload::Mixed { locks } => (names("contended", locks), names("busy", locks)),
         _ => (Vec::new(), Vec::new()),
     };
-    let shared_state = Arc::new(SharedState {
+    let shared = &Arc::new(SharedState {
         namespace: plan.namespace.clone(),
         ttl_ms: to_millis(if let Workload::Expiry { .. } = plan.workload { TTL_DEFAULT } else { plan.ttl }),
         session_ttl_ms: to_millis(extra_locks_timeout(plan) + plan.warm_up + plan.duration + SESSION_TTL_MARGIN),
@@ -200,55 +187,37 @@ fn create_clients(plan: &RunPlan, now: Moment) -> Vec<Box<dyn VirtualClient>> {
         prefix: prefix.clone(),
         clients_preparing: AtomicUsize::new(0),
     });
-    let workers = |mode: WorkerMode, count: usize| {
-        let shared_state = Arc::clone(&shared_state);
-        (0..count).map(move |index| Box::new(Worker::new(&shared_state, mode, index)) as Box<dyn VirtualClient>)
-    };
-    let holder = || std::iter::once(Box::new(BusyLockHolder::new(&shared_state)) as Box<dyn VirtualClient>);
+    let workers = |mode, count: usize| (0..count).map(move |index| boxed(Worker::new(shared, mode, index)));
+    let holder = || std::iter::once(boxed(BusyLockHolder::new(shared)));
     let mut clients: Vec<_> = match plan.workload {
         Workload::Uncontended => workers(WorkerMode::Uncontended, plan.clients).collect(),
         Workload::Contended { .. } => workers(WorkerMode::Contended, plan.clients).collect(),
         Workload::TryBusy { .. } => holder().chain(workers(WorkerMode::TryBusy, plan.clients)).collect(),
         Workload::Mixed { .. } => holder().chain(workers(WorkerMode::Mixed, plan.clients)).collect(),
         Workload::Expiry { background } => {
-            let expiry_clients = (0..plan.clients).map(|index| {
-                Box::new(ExpiryClient::new(&shared_state, index, to_millis(plan.ttl))) as Box<dyn VirtualClient>
-            });
-            expiry_clients.chain(workers(WorkerMode::Background, background)).collect()
+            let client = |index| boxed(ExpiryClient::new(shared, index, to_millis(plan.ttl)));
+            (0..plan.clients).map(client).chain(workers(WorkerMode::Background, background)).collect()
         }
         Workload::Sessions { sessions, renew_interval } => {
-            create_session_batches(plan, &shared_state, sessions, renew_interval)
+            let size = batch_size(sessions, plan.connections);
+            let batch_count = sessions.div_ceil(size);
+            let ttl_ms = to_millis(plan.ttl);
+            let plan = Arc::new(SessionPlan { shared: Arc::clone(shared), ttl_ms, renew_interval, batch_count });
+            let batch = |index| boxed(SessionBatch::new(&plan, index, size.min(sessions - index * size)));
+            (0..batch_count).map(batch).collect()
         }
     };
     let extra_holders = plan.extra_locks.min(EXTRA_LOCK_HOLDERS_MAX);
     let expires_at = plan.extra_locks_ttl.map(|duration| now.after(duration));
     let lock_count =
         |index: usize| plan.extra_locks / extra_holders + usize::from(index < plan.extra_locks % extra_holders);
-    clients.extend((0..extra_holders).map(|index| {
-        Box::new(ExtraLockHolder::new(&shared_state, index, lock_count(index), expires_at)) as Box<dyn VirtualClient>
-    }));
+    let extra_holder = |index| boxed(ExtraLockHolder::new(shared, index, lock_count(index), expires_at));
+    clients.extend((0..extra_holders).map(extra_holder));
     clients
 }
 
-fn create_session_batches(
-    plan: &RunPlan,
-    shared_state: &Arc<SharedState>,
-    sessions: usize,
-    renew_interval: Duration,
-) -> Vec<Box<dyn VirtualClient>> {
-    let size = batch_size(sessions, plan.connections);
-    let batch_count = sessions.div_ceil(size);
-    let session_plan = Arc::new(SessionPlan {
-        shared: Arc::clone(shared_state),
-        ttl_ms: to_millis(plan.ttl),
-        renew_interval,
-        batch_count,
-    });
-    let batch = |index: usize| {
-        let count = size.min(sessions - index * size);
-        Box::new(SessionBatch::new(&session_plan, index, count)) as Box<dyn VirtualClient>
-    };
-    (0..batch_count).map(batch).collect()
+fn boxed(client: impl VirtualClient + 'static) -> Box<dyn VirtualClient> {
+    Box::new(client)
 }
 
 /// Runs one phase on all groups, each in its own task.

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::plot::{Plot, Series};
 use super::stats::{BUCKET_WIDTH, LatencyKind, Stats};
-use super::{RunPlan, RunResult};
+use super::{RunPlan, RunResult, to_millis};
 
 const PLOTTED_PERCENTILES: [f64; 7] = [0.0, 50.0, 75.0, 90.0, 99.0, 99.9, 100.0];
 
@@ -101,10 +101,7 @@ pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Resu
                 count: stats.completed(),
                 throughput_per_s: round_to_thousandths(stats.throughput()),
                 latency_ms: latencies_json(stats),
-                over_time: OverTimeJson {
-                    interval_ms: u64::try_from(BUCKET_WIDTH.as_millis()).unwrap_or(0),
-                    counts: stats.buckets(),
-                },
+                over_time: OverTimeJson { interval_ms: to_millis(BUCKET_WIDTH), counts: stats.buckets() },
                 error_count,
                 errors: stats.errors(),
                 sessions_lost: stats.sessions_lost,
@@ -128,43 +125,35 @@ pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Resu
     Ok(())
 }
 
+/// Formats the latency at `quantile`, in milliseconds.
+pub(crate) fn format_quantile(histogram: &Histogram<u64>, quantile: f64) -> String {
+    format!("{:.3}", micros_to_millis(histogram.value_at_quantile(quantile)))
+}
+
 fn print_latency_table(stats: &Stats) {
     let row = |(kind, histogram): (&LatencyKind, &Histogram<u64>)| {
-        let at = |quantile: f64| format!("{:.3}", micros_to_millis(histogram.value_at_quantile(quantile)));
+        let at = |quantile| format_quantile(histogram, quantile);
         let name = kind.name().to_owned();
         [name, histogram.len().to_string(), at(0.5), at(0.9), at(0.99), at(0.999), at(1.0)]
     };
-    output::print_table(
-        ["LATENCY (ms)", "COUNT", "P50", "P90", "P99", "P99.9", "MAX"],
-        stats.latencies().iter().map(row),
-    );
+    let header = ["LATENCY (ms)", "COUNT", "P50", "P90", "P99", "P99.9", "MAX"];
+    output::print_table(header, stats.latencies().iter().map(row));
 }
 
 /// Builds a plot of throughput over time and latency by percentile.
 #[expect(clippy::cast_precision_loss, reason = "counts of a run are far below 2^53")]
 pub(crate) fn build_plot(plan: &RunPlan, stats: &Stats) -> Plot {
     let bucket_s = BUCKET_WIDTH.as_secs_f64();
-    let points = stats
-        .buckets()
-        .iter()
-        .enumerate()
-        .map(|(bucket, count)| (bucket as f64 * bucket_s, *count as f64 / bucket_s))
-        .collect();
+    let point = |(bucket, count): (usize, u64)| (bucket as f64 * bucket_s, count as f64 / bucket_s);
+    let points = stats.buckets().into_iter().enumerate().map(point).collect();
+    let latencies = stats.latencies().iter().map(|(kind, histogram)| percentile_series(kind.name(), histogram));
+    let RunPlan { workload, clients, connections, .. } = plan;
     Plot {
-        title: format!(
-            "leasehold bench {}: {} callers, {} connections",
-            plan.workload.name(),
-            plan.clients,
-            plan.connections
-        ),
+        title: format!("leasehold bench {}: {clients} callers, {connections} connections", workload.name()),
         x_unit: "seconds".to_owned(),
-        throughput_unit: format!("{}/s", plan.workload.unit()),
-        throughput: vec![Series { name: plan.workload.unit().to_owned(), points }],
-        latencies: stats
-            .latencies()
-            .iter()
-            .map(|(kind, histogram)| percentile_series(kind.name(), histogram))
-            .collect(),
+        throughput_unit: format!("{}/s", workload.unit()),
+        throughput: vec![Series { name: workload.unit().to_owned(), points }],
+        latencies: latencies.collect(),
     }
 }
 

@@ -1,6 +1,5 @@
 //! The timing of a run, shared by all its connections.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -34,11 +33,8 @@ impl Schedule {
     /// Creates a schedule whose warm-up starts now.
     pub(crate) fn starting_now(clock: &Clock, warm_up: Duration, duration: Duration, stop: &StopFlag) -> Self {
         let starts_at = clock.now().after(warm_up);
-        Self {
-            clock: clock.clone(),
-            window: MeasurementWindow { starts_at, ends_at: starts_at.after(duration) },
-            stop: stop.clone(),
-        }
+        let window = MeasurementWindow { starts_at, ends_at: starts_at.after(duration) };
+        Self { clock: clock.clone(), window, stop: stop.clone() }
     }
 
     pub(crate) fn is_ending(&self, now: Moment) -> bool {
@@ -62,8 +58,6 @@ pub(crate) async fn with_timeout<T>(
     description: &str,
     future: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    match tokio::time::timeout(timeout, future).await {
-        Ok(result) => result,
-        Err(_) => Err(format!("timed out after {timeout:?} waiting for {description}")),
-    }
+    let result = tokio::time::timeout(timeout, future).await;
+    result.map_err(|_| format!("timed out after {timeout:?} waiting for {description}"))?
 }

@@ -50,15 +50,8 @@ impl SessionBatch {
     pub(crate) fn new(plan: &Arc<SessionPlan>, index: usize, sessions: usize) -> Self {
         let sessions = (0..sessions).map(|_| new_session_id()).collect();
         plan.shared.clients_preparing.fetch_add(1, Ordering::Relaxed);
-        Self {
-            plan: Arc::clone(plan),
-            index,
-            sessions,
-            open_count: 0,
-            is_prepared: false,
-            renew_at: None,
-            sent_at: None,
-        }
+        let plan = Arc::clone(plan);
+        Self { plan, index, sessions, open_count: 0, is_prepared: false, renew_at: None, sent_at: None }
     }
 
     fn renew_operation(&self) -> Operation {

@@ -12,7 +12,7 @@ use leasehold_proto::v1::operation::Operation as OperationKind;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::client_group::{ClientGroup, record_rejection};
+use super::client_group::{ClientGroup, PhaseResult, record_rejection};
 use super::connection::lock_service_client;
 use super::schedule::{Schedule, sleep_until};
 use super::stats::Stats;
@@ -20,19 +20,13 @@ use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient
 
 impl ClientGroup {
     /// Runs all clients through one phase, using unary calls.
-    pub(crate) async fn run_phase_unary(
-        &mut self,
-        phase: Phase,
-        schedule: &Schedule,
-        deadline: Moment,
-    ) -> Result<(), String> {
+    pub(crate) async fn run_phase_unary(&mut self, phase: Phase, schedule: &Schedule, deadline: Moment) -> PhaseResult {
         let stats = Arc::new(Mutex::new(std::mem::take(&mut self.stats)));
         let mut tasks = JoinSet::new();
-        for (index, virtual_client) in std::mem::take(&mut self.clients).into_iter().enumerate() {
+        for (index, mut virtual_client) in std::mem::take(&mut self.clients).into_iter().enumerate() {
             let (stats, schedule, client) =
                 (Arc::clone(&stats), schedule.clone(), lock_service_client(self.channel.clone()));
             tasks.spawn(async move {
-                let mut virtual_client = virtual_client;
                 let phase_result = run_client(&mut *virtual_client, client, phase, &schedule, &stats).await;
                 (index, virtual_client, phase_result)
             });

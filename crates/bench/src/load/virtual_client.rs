@@ -112,15 +112,9 @@ pub(crate) fn acquire(
         LeaseSource::OwnLease(ttl_ms) => (ttl_ms, String::new()),
         LeaseSource::Session(session) => (0, session.to_owned()),
     };
-    AcquireRequest {
-        namespace: namespace.to_owned(),
-        locks: names.iter().map(lock).collect(),
-        owner: OWNER.to_owned(),
-        ttl_ms,
-        wait_ms,
-        session,
-        ..AcquireRequest::default()
-    }
+    let (namespace, owner) = (namespace.to_owned(), OWNER.to_owned());
+    let locks = names.iter().map(lock).collect();
+    AcquireRequest { namespace, locks, owner, ttl_ms, wait_ms, session, ..AcquireRequest::default() }
 }
 
 pub(crate) fn release(namespace: &str, name: &str, token: u64) -> Operation {
@@ -144,9 +138,7 @@ pub(crate) fn new_session_id() -> String {
 
 /// Records an unexpected response as an error and schedules a retry.
 pub(crate) fn record_unexpected_response(context: &mut StepContext<'_>, response: &Answer) -> Step {
-    let mut text = format!("unexpected: {response:?}");
-    let cut = text.char_indices().nth(60).map_or(text.len(), |(at, _)| at);
-    text.truncate(cut);
+    let text: String = format!("unexpected: {response:?}").chars().take(60).collect();
     context.stats.record_error(&text);
     Step::WaitUntil(context.now.after(RETRY_DELAY))
 }

@@ -8,7 +8,7 @@ use leasehold_client::clock::Moment;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
-use leasehold_proto::v1::{AcquireResponse, GetRequest, Granted};
+use leasehold_proto::v1::{AcquireResponse, GetRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -103,16 +103,10 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn new(shared: &Arc<SharedState>, mode: WorkerMode, index: usize) -> Self {
         let session = matches!(mode, WorkerMode::Contended | WorkerMode::Mixed).then(new_session_id);
-        Self {
-            own_lock: format!("{}own-{index}", shared.prefix),
-            shared: Arc::clone(shared),
-            mode,
-            index,
-            session,
-            request_ids: RequestIdGenerator::new(),
-            rng: StdRng::seed_from_u64(index as u64),
-            state: WorkerState::Idle,
-        }
+        let own_lock = format!("{}own-{index}", shared.prefix);
+        let request_ids = RequestIdGenerator::new();
+        let rng = StdRng::seed_from_u64(index as u64);
+        Self { shared: Arc::clone(shared), mode, index, own_lock, session, request_ids, rng, state: WorkerState::Idle }
     }
 
     fn choose_action(&mut self) -> Option<Action> {
@@ -167,11 +161,10 @@ impl Worker {
                 };
                 self.request_ids.next_attempt(request)
             }
-            WorkerState::Reading(_) | WorkerState::Idle => Operation::Get(GetRequest {
-                namespace: shared.namespace.clone(),
-                name: self.own_lock.clone(),
-                stale: false,
-            }),
+            WorkerState::Reading(_) | WorkerState::Idle => {
+                let namespace = shared.namespace.clone();
+                Operation::Get(GetRequest { namespace, name: self.own_lock.clone(), stale: false })
+            }
         }
     }
 
@@ -213,7 +206,9 @@ impl Worker {
     ) -> Step {
         let latency = context.now.since(sent_at);
         match (result, action) {
-            (AcquireResult::Granted(granted), action) => self.handle_grant(context, action, sent_at, &granted),
+            (AcquireResult::Granted(granted), action) => {
+                self.handle_grant(context, action, latency, granted.grants.first().map_or(0, |grant| grant.token))
+            }
             (AcquireResult::Held(_), Action::TryBusy(_)) => {
                 context.stats.record_latency(LatencyKind::DeniedTryLock, latency, context.now);
                 context.stats.record_completed(1, context.now);
@@ -239,27 +234,20 @@ impl Worker {
         }
     }
 
-    fn handle_grant(
-        &mut self,
-        context: &mut StepContext<'_>,
-        action: Action,
-        sent_at: Moment,
-        granted: &Granted,
-    ) -> Step {
+    fn handle_grant(&mut self, context: &mut StepContext<'_>, action: Action, latency: Duration, token: u64) -> Step {
         let now = context.now;
         let kind = if self.mode == WorkerMode::Background { LatencyKind::Background } else { LatencyKind::Acquire };
         match action {
-            Action::Uncontended => context.stats.record_latency(kind, now.since(sent_at), now),
+            Action::Uncontended => context.stats.record_latency(kind, latency, now),
             Action::Contended(lock) => {
                 context.stats.record_completed(1, now);
-                if let Some(latency) = self.shared.contended_locks[lock].record_handover(self.shared.origin, now) {
-                    context.stats.record_latency(LatencyKind::Handover, latency, now);
+                if let Some(handover) = self.shared.contended_locks[lock].record_handover(self.shared.origin, now) {
+                    context.stats.record_latency(LatencyKind::Handover, handover, now);
                 }
-                context.stats.record_latency(kind, now.since(sent_at), now);
+                context.stats.record_latency(kind, latency, now);
             }
             Action::TryBusy(_) => context.stats.record_error("a held lock was granted again"),
         }
-        let token = granted.grants.first().map_or(0, |grant| grant.token);
         self.state = WorkerState::Releasing(action, token, now);
         Step::Send(self.current_operation())
     }
