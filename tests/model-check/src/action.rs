@@ -4,85 +4,43 @@ use std::fmt;
 
 use leasehold_state_machine::CALL_MS_MAX;
 
-use super::client::{AcquirePhase, CallId, Client, SessionState, Task};
+use super::client::{AcquirePhase, CallId, HeldGrant, SessionState, Task};
 use super::message::{Message, last_sent_call, session_id};
-use super::scenario::{AcquirePlan, ClientPlan, LeasePlan, LockIndex, Scenario};
+use super::scenario::{AcquirePlan, LeasePlan, LockIndex, Scenario};
 use super::state::State;
 
 /// One transition. Clients and tasks are identified by their index in the plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
-    OpenSession {
-        client: u8,
-    },
-    CloseLease {
-        client: u8,
-        lease: u128,
-    },
+    /// A client opens a session that was not open initially.
+    OpenSession { client: u8 },
+    /// A client closes its session or a dedicated lease.
+    CloseLease { client: u8, lease: u128 },
     /// A client crashes and never recovers.
-    Crash {
-        client: u8,
-    },
+    Crash { client: u8 },
     /// A task sends its next acquire.
-    Acquire {
-        client: u8,
-        task: u8,
-    },
+    Acquire { client: u8, task: u8 },
     /// A task sends the next attempt. With `after_abort`, the previous call was aborted and its node cancels that
     /// attempt.
-    Retry {
-        client: u8,
-        task: u8,
-        after_abort: bool,
-    },
+    Retry { client: u8, task: u8, after_abort: bool },
     /// A task sends its acquire through another node while its earlier calls stay open.
-    Resend {
-        client: u8,
-        task: u8,
-        call: CallId,
-    },
+    Resend { client: u8, task: u8, call: CallId },
     /// A call is dropped, times out or loses its connection, and its node detects that.
-    AbortCall {
-        client: u8,
-        task: u8,
-        call: CallId,
-    },
+    AbortCall { client: u8, task: u8, call: CallId },
     /// A task cancels its acquire.
-    Cancel {
-        client: u8,
-        task: u8,
-    },
+    Cancel { client: u8, task: u8 },
     /// A task receives an in-flight response.
-    ReceiveResponse {
-        client: u8,
-        task: u8,
-        call: CallId,
-    },
+    ReceiveResponse { client: u8, task: u8, call: CallId },
     /// A task releases some of its grants.
-    Release {
-        client: u8,
-        task: u8,
-        tokens: Vec<u64>,
-    },
-    Renew {
-        client: u8,
-        lease: u128,
-    },
+    Release { client: u8, task: u8, tokens: Vec<u64> },
+    /// A client renews its session or a dedicated lease.
+    Renew { client: u8, lease: u128 },
     /// A client looks up a holder of the lock and force-releases that grant.
-    ForceRelease {
-        client: u8,
-        lock: LockIndex,
-        token: u64,
-    },
+    ForceRelease { client: u8, lock: LockIndex, token: u64 },
     /// A message is applied in an entry that advances time by `time_steps`.
-    Deliver {
-        message: Message,
-        time_steps: u8,
-    },
+    Deliver { message: Message, time_steps: u8 },
     /// Time advances by `time_steps`.
-    Tick {
-        time_steps: u8,
-    },
+    Tick { time_steps: u8 },
 }
 
 impl fmt::Display for Action {
@@ -103,10 +61,8 @@ pub(super) fn enabled_actions(scenario: &Scenario, state: &State, actions: &mut 
     if state.violation.is_some() {
         return;
     }
-    for (client_index, (client, plan)) in (0..).zip(state.clients.iter().zip(&scenario.clients)) {
-        if !client.crashed {
-            push_client_actions(scenario, state, client_index, client, plan, actions);
-        }
+    for (client, _) in (0..).zip(&state.clients).filter(|(_, client)| !client.crashed) {
+        push_client_actions(scenario, state, client, actions);
     }
     let may_tick = state.now < scenario.steps_max;
     for message in state.sent_messages.iter().filter(|message| state.is_deliverable(message)) {
@@ -120,62 +76,43 @@ pub(super) fn enabled_actions(scenario: &Scenario, state: &State, actions: &mut 
     }
 }
 
-fn push_client_actions(
-    scenario: &Scenario,
-    state: &State,
-    client_index: u8,
-    client: &Client,
-    plan: &ClientPlan,
-    out: &mut Vec<Action>,
-) {
-    let session = session_id(client_index).0;
-    if client.session == SessionState::Unopened {
-        out.push(Action::OpenSession { client: client_index });
+fn push_client_actions(scenario: &Scenario, state: &State, client: u8, out: &mut Vec<Action>) {
+    let (client_state, plan) = (state.client(client), &scenario.clients[usize::from(client)]);
+    let leases = || client_state.renewable_leases(session_id(client).0).into_iter();
+    if client_state.session == SessionState::Unopened {
+        out.push(Action::OpenSession { client });
     }
     if plan.may_close {
-        let leases = client.renewable_leases(session);
-        out.extend(leases.into_iter().map(|lease| Action::CloseLease { client: client_index, lease }));
+        out.extend(leases().map(|lease| Action::CloseLease { client, lease }));
     }
     if plan.may_crash {
-        out.push(Action::Crash { client: client_index });
+        out.push(Action::Crash { client });
     }
-    if client.renewals_sent < plan.renewals_max {
-        let leases = client.renewable_leases(session);
-        out.extend(leases.into_iter().map(|lease| Action::Renew { client: client_index, lease }));
+    if client_state.renewals_sent < plan.renewals_max {
+        out.extend(leases().map(|lease| Action::Renew { client, lease }));
     }
-    if let Some(lock) = plan.may_force_release.filter(|_| !client.has_force_released) {
+    if let Some(lock) = plan.may_force_release.filter(|_| !client_state.has_force_released) {
         let holders = &state.machine_state.view.locks[usize::from(lock)].holders;
-        out.extend(holders.iter().map(|holder| Action::ForceRelease {
-            client: client_index,
-            lock,
-            token: holder.token,
-        }));
+        out.extend(holders.iter().map(|holder| Action::ForceRelease { client, lock, token: holder.token }));
     }
-    for task in 0..client.tasks.len() as u8 {
-        push_task_actions(scenario, state, client_index, task, out);
+    for task in 0..client_state.tasks.len() as u8 {
+        push_task_actions(scenario, state, client, task, out);
     }
 }
 
 fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, out: &mut Vec<Action>) {
-    let client_state = &*state.clients[usize::from(client)];
-    let task_state = &client_state.tasks[usize::from(task)];
+    let task_state = &state.client(client).tasks[usize::from(task)];
     let plan = scenario.acquire_plan(client, task, task_state.acquire_index);
+    let may_send_current = || may_acquire(scenario, state, client, task, task_state.acquire_index);
     match &task_state.phase {
-        AcquirePhase::Ready
-            if may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index) =>
-        {
-            out.push(Action::Acquire { client, task })
-        }
+        AcquirePhase::Ready if may_send_current() => out.push(Action::Acquire { client, task }),
         AcquirePhase::Ready | AcquirePhase::Cancelling { .. } => {}
         AcquirePhase::InFlight { last, .. } => {
             // A client never retries a request ID that has been idle for longer than the maximum call duration.
             let is_within_call_limit = scenario.steps_to_ms(state.now - last.sent_at) <= CALL_MS_MAX;
             if is_within_call_limit && plan.sends_per_attempt > 0 {
                 push_resend_actions(state, client, task, task_state.counter, plan, out);
-            } else if last.id.attempt < plan.attempts_max
-                && is_within_call_limit
-                && may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index)
-            {
+            } else if last.id.attempt < plan.attempts_max && is_within_call_limit && may_send_current() {
                 out.push(Action::Retry { client, task, after_abort: false });
                 if plan.may_abort {
                     out.push(Action::Retry { client, task, after_abort: true });
@@ -194,13 +131,10 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
             }
         }
         AcquirePhase::Finished { attempt, granted } => {
-            if !granted
-                && *attempt < plan.attempts_max
-                && may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index)
-            {
+            if !granted && *attempt < plan.attempts_max && may_send_current() {
                 out.push(Action::Retry { client, task, after_abort: false });
             }
-            if may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index + 1) {
+            if may_acquire(scenario, state, client, task, task_state.acquire_index + 1) {
                 out.push(Action::Acquire { client, task });
             }
         }
@@ -221,20 +155,14 @@ fn push_resend_actions(state: &State, client: u8, task: u8, counter: u8, plan: &
     }
 }
 
-fn may_acquire(
-    scenario: &Scenario,
-    client: u8,
-    client_state: &Client,
-    task: u8,
-    task_state: &Task,
-    acquire_index: u8,
-) -> bool {
+fn may_acquire(scenario: &Scenario, state: &State, client: u8, task: u8, acquire_index: u8) -> bool {
+    let task_state = &state.client(client).tasks[usize::from(task)];
     let plans = &scenario.clients[usize::from(client)].tasks[usize::from(task)].acquires;
     let Some(plan) = plans.get(usize::from(acquire_index)) else { return false };
     let holds_any = !task_state.held_grants.is_empty();
     match plan.lease {
         LeasePlan::Dedicated(_) => holds_any || !plan.only_while_holding,
-        LeasePlan::Session => client_state.has_session() && (holds_any || !plan.only_while_holding),
+        LeasePlan::Session => state.client(client).has_session() && (holds_any || !plan.only_while_holding),
         LeasePlan::Convert => {
             let (lock, mode) = plan.locks[0];
             let is_retry = acquire_index == task_state.acquire_index && task_state.counter > 0;
@@ -245,11 +173,8 @@ fn may_acquire(
 
 /// Adds a release of each lock individually, and one of all locks together.
 fn push_release_actions(scenario: &Scenario, client: u8, task: u8, task_state: &Task, out: &mut Vec<Action>) {
-    let releasable = task_state
-        .held_grants
-        .iter()
-        .filter(|held| scenario.acquire_plan(client, task, held.acquire_index).may_release);
-    let tokens: Vec<u64> = releasable.map(|held| held.token).collect();
+    let may_release = |held: &&HeldGrant| scenario.acquire_plan(client, task, held.acquire_index).may_release;
+    let tokens: Vec<u64> = task_state.held_grants.iter().filter(may_release).map(|held| held.token).collect();
     out.extend(tokens.iter().map(|token| Action::Release { client, task, tokens: vec![*token] }));
     if tokens.len() > 1 {
         out.push(Action::Release { client, task, tokens });

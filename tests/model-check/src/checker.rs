@@ -74,31 +74,25 @@ pub fn check(scenario: Scenario, threads: usize) -> Report {
     let model = ScenarioModel(Arc::clone(&run));
     let checker = model.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let violation = checker.discoveries().into_iter().next().map(|(_, path)| counterexample(&run, path));
-    let scenario = &run.scenario;
+    let required = run.scenario.required_coverage.iter().copied();
     Report {
-        name: scenario.name,
+        name: run.scenario.name,
         states: checker.state_count(),
         unique_states: checker.unique_state_count(),
         depth: checker.max_depth(),
         seconds: started.elapsed().as_secs_f64(),
         violation,
-        missing_coverage: scenario
-            .required_coverage
-            .iter()
-            .copied()
-            .filter(|point| !run.coverage.contains(*point))
-            .collect(),
+        missing_coverage: required.filter(|point| !run.coverage.contains(*point)).collect(),
     }
 }
 
 fn counterexample(run: &CheckRun, path: Path<State, Action>) -> (Violation, String) {
     let last = path.last_state().clone();
-    let first_violation = last.violation.clone().unwrap_or_else(|| Violation {
+    let violation = last.violation.clone().unwrap_or_else(|| Violation {
         invariant: Invariant::EverythingEventuallyExpires,
         message: last.machine_state.liveness_violation(&run.scenario).unwrap_or_default().to_owned(),
     });
-    let trace_text = trace::format_trace(run, &path.into_actions());
-    (first_violation, trace_text)
+    (violation, trace::format_trace(run, &path.into_actions()))
 }
 
 impl Report {
@@ -115,9 +109,8 @@ impl Report {
         let mut text = format!(
             "{name:28} states {states:>10}  unique {unique_states:>9}  depth {depth:>3}  seconds {seconds:>7.1}"
         );
-        if let Some((first_violation, trace_text)) = &self.violation {
-            text +=
-                &format!("\n  BROKEN: {}: {}\n{trace_text}", first_violation.invariant.name(), first_violation.message);
+        if let Some((violation, trace_text)) = &self.violation {
+            text += &format!("\n  BROKEN: {}: {}\n{trace_text}", violation.invariant.name(), violation.message);
         }
         if !self.missing_coverage.is_empty() {
             text += &format!("\n  NOT SHOWN: {:?}", self.missing_coverage);

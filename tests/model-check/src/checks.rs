@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use leasehold_state_machine::{Event, EventKind, LossReason};
 
-use super::client::{Client, Response, Task};
+use super::client::{Client, HeldGrant, Response, Task};
 use super::deadlocks;
 use super::events::request_of_token;
 use super::invariant::Invariant;
@@ -33,22 +33,20 @@ pub(super) fn check_client_invariants(scenario: &Scenario, state: &mut State) {
     let assumed_grants: Vec<AssumedGrant> =
         clients.flat_map(|(client_index, client)| assumed_grants_of(client_index, client, state.now)).collect();
     // If lock delays outlast every lease, mutual exclusion holds even after a force-release.
-    let all_have_lock_delay =
-        scenario.clients.iter().flat_map(|plan| &plan.tasks).flat_map(|task| &task.acquires).all(|a| a.lock_delay > 0);
+    let all_have_lock_delay = scenario.acquire_plans().all(|plan| plan.lock_delay > 0);
     for assumed in &assumed_grants {
         let is_force_released = was_force_released(state, assumed);
         if !is_force_released && !is_actually_held(&state.machine_state.view, assumed) {
-            return state.record_violation(Invariant::AssumedGrantsAreHeld, || format!("not so: {assumed:?}"));
+            return state.record_violation(Invariant::AssumedGrantsAreHeld, format!("not so: {assumed:?}"));
         }
         if is_force_released && !all_have_lock_delay {
             continue;
         }
         let others = assumed_grants.iter().filter(|other| other.lock == assumed.lock && other.token != assumed.token);
-        let others =
-            others.filter(|other| all_have_lock_delay || !was_force_released(state, other)).map(|other| other.mode);
-        if !is_compatible(assumed.mode, others) {
+        let others = others.filter(|other| all_have_lock_delay || !was_force_released(state, other));
+        if !is_compatible(assumed.mode, others.map(|other| other.mode)) {
             let all: Vec<&AssumedGrant> = assumed_grants.iter().filter(|other| other.lock == assumed.lock).collect();
-            return state.record_violation(Invariant::AssumedGrantsAreCompatible, || format!("at once: {all:?}"));
+            return state.record_violation(Invariant::AssumedGrantsAreCompatible, format!("at once: {all:?}"));
         }
     }
     check_rejection_is_final(state);
@@ -58,15 +56,9 @@ fn assumed_grants_of(client_index: u8, client: &Client, now: u8) -> Vec<AssumedG
     let session = session_id(client_index).0;
     let mut assumed_grants = Vec::new();
     for task in &client.tasks {
-        for held in &task.held_grants {
-            if client.local_deadline_for(held.lease, session, held.local_deadline) >= Some(now) {
-                assumed_grants.push(AssumedGrant {
-                    request: (client_index, task.counter),
-                    lease: held.lease,
-                    lock: held.lock,
-                    mode: held.mode,
-                    token: held.token,
-                });
+        for &HeldGrant { lease, lock, mode, token, local_deadline, .. } in &task.held_grants {
+            if client.local_deadline_for(lease, session, local_deadline) >= Some(now) {
+                assumed_grants.push(AssumedGrant { request: (client_index, task.counter), lease, lock, mode, token });
             }
         }
     }
@@ -83,10 +75,8 @@ fn is_actually_held(view: &MachineView, assumed: &AssumedGrant) -> bool {
 }
 
 fn was_force_released(state: &State, assumed: &AssumedGrant) -> bool {
-    let is_request_force_released = match state.machine_state.view.request_status(assumed.request) {
-        Some(RequestStatus::Ended { reason, .. }) => *reason == leasehold_state_machine::LossReason::Forced,
-        _ => false,
-    };
+    let status = state.machine_state.view.request_status(assumed.request);
+    let is_request_force_released = matches!(status, Some(RequestStatus::Ended { reason: LossReason::Forced, .. }));
     is_request_force_released || state.ghost.force_released_tokens.contains(&assumed.token)
 }
 
@@ -113,14 +103,14 @@ pub(super) fn check_abandon_spares_other_calls(state: &mut State, events: &[Even
             }
             _ => continue,
         };
-        return state.record_violation(Invariant::AbandonSparesOtherCalls, || message);
+        return state.record_violation(Invariant::AbandonSparesOtherCalls, message);
     }
 }
 
 /// Returns whether the client has an open call for this attempt that was queued.
 fn has_waiting_call(state: &State, key: RequestKey, attempt: u32) -> bool {
     let Some(history) = state.ghost.requests.get(&key) else { return false };
-    let tasks = state.clients[usize::from(key.0)].tasks.iter().filter(|task| task.counter == key.1);
+    let tasks = state.client(key.0).tasks.iter().filter(|task| task.counter == key.1);
     let mut calls = tasks.flat_map(|task| task.phase.calls()).map(|call| call.id);
     calls.any(|call| u32::from(call.attempt) == attempt && history.abandonable_calls.contains(&call))
 }
@@ -132,31 +122,28 @@ pub(super) fn check_machine_invariants(run: &CheckRun, state: &mut State, old_vi
     let view = &machine_state.view;
     for (name, lock) in LOCK_NAMES.iter().zip(&view.locks) {
         if !are_holders_compatible(lock) {
-            state.record_violation(Invariant::HoldersAreCompatible, || format!("{name} is held by {:?}", lock.holders));
+            state.record_violation(Invariant::HoldersAreCompatible, format!("{name} is held by {:?}", lock.holders));
         }
     }
-    let now = state.now;
-    let delays = state.ghost.lock_delay_deadlines.map(|delay| delay >= Some(now));
+    let delays = state.ghost.lock_delay_deadlines.map(|delay| delay >= Some(state.now));
     if let Some(request) = find_unblocked_waiter(view, &delays) {
-        state
-            .record_violation(Invariant::UnblockedWaitersAreGranted, || format!("{request:?} waits: {:?}", view.locks));
+        state.record_violation(Invariant::UnblockedWaitersAreGranted, format!("{request:?} waits: {:?}", view.locks));
     }
     let changes = QueueChanges::from_events(events);
     for request in &changes.granted {
         if let Some(waiter) = find_overtaken_waiter(*request, old_view, view, &changes) {
-            let message = || format!("{request:?} overtook {waiter:?}: {:?}", view.locks);
+            let message = format!("{request:?} overtook {waiter:?}: {:?}", view.locks);
             state.record_violation(Invariant::QueueOrderIsPreserved, message);
         }
     }
     if let Some(message) = find_expiry_violation(scenario, view) {
-        state.record_violation(Invariant::NothingOutlivesItsLease, || message);
+        state.record_violation(Invariant::NothingOutlivesItsLease, message);
     }
     if scenario.all_tasks_have_actors()
         && let Some(node) = deadlocks::find_cycle(&deadlocks::wait_edges(state, view))
     {
-        state.record_violation(Invariant::NoUndetectedDeadlocks, || {
-            format!("{node:?} waits for itself: {:?}", view.locks)
-        });
+        let message = format!("{node:?} waits for itself: {:?}", view.locks);
+        state.record_violation(Invariant::NoUndetectedDeadlocks, message);
     }
 }
 
@@ -169,8 +156,7 @@ fn are_holders_compatible(lock: &LockState) -> bool {
 
 /// Returns a waiting request that is not blocked by a lock delay, a holder or an earlier waiter in any of its queues.
 fn find_unblocked_waiter(view: &MachineView, delays: &[bool]) -> Option<RequestKey> {
-    let all = view.locks.iter().flat_map(|lock| &lock.waiters).map(|waiter| waiter.request);
-    all.into_iter().find(|request| {
+    view.locks.iter().flat_map(|lock| &lock.waiters).map(|waiter| waiter.request).find(|request| {
         view.locks.iter().zip(delays).all(|(lock, delayed)| {
             let Some(position) = lock.waiters.iter().position(|waiter| waiter.request == *request) else { return true };
             !delayed && is_grantable_to(lock, &lock.waiters[position], &lock.waiters[..position])
@@ -246,19 +232,15 @@ fn find_expiry_violation(scenario: &Scenario, view: &MachineView) -> Option<Stri
 
 /// Checks that no attempt reported as unsuccessful is holding or waiting for a lock.
 fn check_rejection_is_final(state: &mut State) {
-    let violation =
-        state.ghost.requests.iter().find_map(|(key, history)| match state.machine_state.view.request_status(*key) {
-            Some(RequestStatus::Waiting { attempt } | RequestStatus::Granted { attempt, .. })
-                if *attempt <= history.rejected_attempt =>
-            {
-                Some((*key, *attempt, history.rejected_attempt))
-            }
-            _ => None,
-        });
-    if let Some((key, attempt, rejected_attempt)) = violation {
-        let message =
-            || format!("attempt {attempt} of {key:?} holds or waits, and {rejected_attempt} was told that it does not");
-        state.record_violation(Invariant::RejectionIsFinal, message);
+    for (key, history) in &state.ghost.requests {
+        let (status, rejected) = (state.machine_state.view.request_status(*key), history.rejected_attempt);
+        if let Some(RequestStatus::Waiting { attempt } | RequestStatus::Granted { attempt, .. }) = status
+            && *attempt <= rejected
+        {
+            let message =
+                format!("attempt {attempt} of {key:?} holds or waits, and {rejected} was told that it does not");
+            return state.record_violation(Invariant::RejectionIsFinal, message);
+        }
     }
 }
 

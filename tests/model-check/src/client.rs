@@ -51,18 +51,11 @@ pub(super) enum AcquirePhase {
     /// Not sent yet.
     Ready,
     /// Awaiting a response on `last` or on an earlier call that is still open.
-    InFlight {
-        last: Call,
-        earlier: Vec<Call>,
-    },
+    InFlight { last: Call, earlier: Vec<Call> },
     /// Awaiting the response to a cancel.
-    Cancelling {
-        attempt: u8,
-    },
-    Finished {
-        attempt: u8,
-        granted: bool,
-    },
+    Cancelling { attempt: u8 },
+    /// No call is open. A retry uses the attempt number after `attempt`.
+    Finished { attempt: u8, granted: bool },
 }
 
 /// One send of an acquire. Each call goes through a different node.
@@ -118,7 +111,7 @@ impl Client {
     }
 
     pub(super) fn renewable_leases(&self, session: u128) -> Vec<u128> {
-        let held_leases = self.tasks.iter().flat_map(|task| &task.held_grants).map(|held_grant| held_grant.lease);
+        let held_leases = self.tasks.iter().flat_map(|task| &task.held_grants).map(|held| held.lease);
         let mut leases: Vec<u128> = held_leases.filter(|lease| *lease != session).collect();
         if self.has_session() {
             leases.push(session);
@@ -130,9 +123,7 @@ impl Client {
 
     /// Clears local deadlines that have passed, so that otherwise identical states compare equal.
     pub(super) fn clear_expired_deadlines(&mut self, now: u8) {
-        let clear_if_expired = |local_deadline: &mut Option<u8>| {
-            *local_deadline = local_deadline.filter(|local_deadline| *local_deadline >= now)
-        };
+        let clear_if_expired = |deadline: &mut Option<u8>| *deadline = deadline.filter(|deadline| *deadline >= now);
         if let SessionState::Open { local_deadline } = &mut self.session {
             clear_if_expired(local_deadline);
         }
@@ -142,8 +133,8 @@ impl Client {
                     clear_if_expired(local_deadline);
                 }
             }
-            for held_grant in &mut task.held_grants {
-                clear_if_expired(&mut held_grant.local_deadline);
+            for held in &mut task.held_grants {
+                clear_if_expired(&mut held.local_deadline);
             }
         }
     }
@@ -152,11 +143,11 @@ impl Client {
     pub(super) fn crash(&mut self, session: u128) {
         self.crashed = true;
         let is_session_valid = self.local_deadline_for(session, session, None).is_some();
+        let is_valid =
+            |held: &HeldGrant| if held.lease == session { is_session_valid } else { held.local_deadline.is_some() };
         for task in &mut self.tasks {
             task.phase = AcquirePhase::Finished { attempt: 0, granted: false };
-            task.held_grants.retain(|held_grant| {
-                if held_grant.lease == session { is_session_valid } else { held_grant.local_deadline.is_some() }
-            });
+            task.held_grants.retain(is_valid);
         }
     }
 
@@ -177,8 +168,7 @@ impl Client {
         if forced_releases > known {
             self.known_force_releases.insert(lease, forced_releases);
             for task in &mut self.tasks {
-                task.held_grants
-                    .retain(|held_grant| held_grant.lease != lease || live_tokens.contains(&held_grant.token));
+                task.held_grants.retain(|held| held.lease != lease || live_tokens.contains(&held.token));
             }
         }
         forced_releases != known
@@ -191,17 +181,14 @@ impl Client {
         {
             *session_deadline = (*session_deadline).max(local_deadline);
         }
-        for held_grant in
-            self.tasks.iter_mut().flat_map(|task| &mut task.held_grants).filter(|held_grant| held_grant.lease == lease)
-        {
-            held_grant.local_deadline =
-                if lease == session { None } else { held_grant.local_deadline.max(local_deadline) };
+        for held in self.tasks.iter_mut().flat_map(|task| &mut task.held_grants).filter(|held| held.lease == lease) {
+            held.local_deadline = if lease == session { None } else { held.local_deadline.max(local_deadline) };
         }
     }
 
     pub(super) fn remove_grants_of_lease(&mut self, lease: u128) {
         for task in &mut self.tasks {
-            task.held_grants.retain(|held_grant| held_grant.lease != lease);
+            task.held_grants.retain(|held| held.lease != lease);
         }
     }
 }
@@ -246,15 +233,9 @@ impl AcquirePhase {
 impl Task {
     pub(super) fn add_grants(&mut self, lease: u128, grants: &[(LockIndex, Mode, u64)], local_deadline: Option<u8>) {
         let acquire_index = self.acquire_index;
-        let held_grant = |&(lock, mode, token): &(LockIndex, Mode, u64)| HeldGrant {
-            lease,
-            lock,
-            mode,
-            token,
-            local_deadline,
-            acquire_index,
-        };
-        self.held_grants.extend(grants.iter().map(held_grant));
+        for &(lock, mode, token) in grants {
+            self.held_grants.push(HeldGrant { lease, lock, mode, token, local_deadline, acquire_index });
+        }
     }
 
     /// Applies the conversion of the task's grant on `lock`, unless its lease is already known to have ended. A `grant`
@@ -267,14 +248,11 @@ impl Task {
         local_deadline: Option<u8>,
     ) {
         let Some((_, mode, token)) = grant else {
-            self.held_grants.retain(|held_grant| held_grant.lock != lock);
+            self.held_grants.retain(|held| held.lock != lock);
             return;
         };
-        for held_grant in
-            self.held_grants.iter_mut().filter(|held_grant| held_grant.lease == lease && held_grant.lock == lock)
-        {
-            (held_grant.mode, held_grant.token, held_grant.local_deadline) =
-                (mode, token, held_grant.local_deadline.max(local_deadline));
+        for held in self.held_grants.iter_mut().filter(|held| held.lease == lease && held.lock == lock) {
+            (held.mode, held.token, held.local_deadline) = (mode, token, held.local_deadline.max(local_deadline));
         }
     }
 }

@@ -1,12 +1,11 @@
 //! Brute-force deadlock detection over the state machine's public views.
 
-use leasehold_state_machine::{Deadlock, Mode};
+use leasehold_state_machine::{Deadlock, DeadlockStep, Mode};
 
 use super::coverage::CoveragePoint;
 use super::delivery::Delivery;
 use super::events::{plan_position_of, request_of_token};
 use super::invariant::Invariant;
-use super::machine_state::MachineState;
 use super::message::{MessageKind, RequestKey, session_id};
 use super::modes::is_compatible;
 use super::run::CheckRun;
@@ -63,14 +62,8 @@ fn is_reachable(edges: &[WaitEdge], from: TaskId, to: TaskId) -> bool {
 
 /// Verifies a newly reported deadlock against the previous state: the request must close a cycle, and the reported
 /// cycle must exist.
-pub(super) fn check_reported_deadlock(
-    run: &CheckRun,
-    state: &mut State,
-    before: &MachineState,
-    delivery: Delivery<'_>,
-    deadlock: &Deadlock,
-) {
-    let Delivery { message, time_steps } = delivery;
+pub(super) fn check_reported_deadlock(run: &CheckRun, state: &mut State, delivery: Delivery<'_>, deadlock: &Deadlock) {
+    let Delivery { message, time_steps, before } = delivery;
     let MessageKind::Acquire { client, task, acquire_index, converted_token, .. } = message.kind else { return };
     let scenario = &run.scenario;
     // Time advances before the entry's command is applied.
@@ -85,26 +78,15 @@ pub(super) fn check_reported_deadlock(
     }
     let mut edges = wait_edges(state, view);
     add_request_edges(state, view, (client, task), &plan.locks, converted_token, &mut edges);
-    run.coverage.record(if deadlock.cycle.len() > 2 {
-        CoveragePoint::ThreeWayDeadlock
-    } else {
-        CoveragePoint::Deadlock
-    });
+    let point = if deadlock.cycle.len() > 2 { CoveragePoint::ThreeWayDeadlock } else { CoveragePoint::Deadlock };
+    run.coverage.record(point);
     if !is_reachable(&edges, (client, task), (client, task)) {
-        let describe =
-            || format!("{:?} is answered {:?}, and closes no cycle of {edges:?}", message.kind, deadlock.cycle);
-        return state.record_violation(Invariant::NoFalseDeadlocks, describe);
+        let message = format!("{:?} is answered {:?}, and closes no cycle of {edges:?}", message.kind, deadlock.cycle);
+        return state.record_violation(Invariant::NoFalseDeadlocks, message);
     }
-    let reported: Vec<Option<(TaskId, usize)>> = deadlock
-        .cycle
-        .iter()
-        .map(|acquire_index| {
-            Some((
-                find_task(scenario, acquire_index.lease.0, &acquire_index.actor)?,
-                LOCK_NAMES.iter().position(|l| **l == *acquire_index.name)?,
-            ))
-        })
-        .collect();
+    let find_lock = |name: &str| LOCK_NAMES.iter().position(|lock| *lock == name);
+    let resolve = |step: &DeadlockStep| find_task(scenario, step.lease.0, &step.actor).zip(find_lock(&step.name));
+    let reported: Vec<Option<(TaskId, usize)>> = deadlock.cycle.iter().map(resolve).collect();
     let next = reported.iter().cycle().skip(1);
     let are_edges_real = reported.iter().zip(next).all(|(from, to)| match (from, to) {
         (Some((from, lock)), Some((to, _))) => edges.contains(&(*from, *to, *lock)),
@@ -112,9 +94,8 @@ pub(super) fn check_reported_deadlock(
     });
     let starts_at_requester = reported.first().copied().flatten().is_some_and(|(node, _)| node == (client, task));
     if !are_edges_real || !starts_at_requester {
-        let describe =
-            || format!("the cycle {:?} that {:?} is told is none of {edges:?}", deadlock.cycle, message.kind);
-        state.record_violation(Invariant::NoFalseDeadlocks, describe);
+        let message = format!("the cycle {:?} that {:?} is told is none of {edges:?}", deadlock.cycle, message.kind);
+        state.record_violation(Invariant::NoFalseDeadlocks, message);
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::coverage::CoveragePoint;
 use super::invariant::Invariant;
+use super::machine_state::MachineState;
 use super::message::{Message, MessageKind};
 use super::run::CheckRun;
 use super::state::State;
@@ -14,6 +15,8 @@ use super::{checks, events, outcomes};
 pub(super) struct Delivery<'a> {
     pub(super) message: &'a Message,
     pub(super) time_steps: u8,
+    /// The machine state before the entry.
+    pub(super) before: &'a MachineState,
 }
 
 /// Applies an entry that advances time by `time_steps` and optionally carries a message.
@@ -22,14 +25,13 @@ pub(super) fn apply_entry(run: &CheckRun, state: &mut State, message: Option<&Me
     let applied = before.after_entry(run, message, time_steps);
     let (machine_state, effects) = match &*applied {
         Ok(applied) => applied,
-        Err(panic) => return state.record_violation(Invariant::StateMachineDoesNotPanic, || panic.clone()),
+        Err(panic) => return state.record_violation(Invariant::StateMachineDoesNotPanic, panic.clone()),
     };
     state.machine_state = Arc::clone(machine_state);
-    let time_advanced = time_steps > 0;
     state.now += time_steps;
     events::handle_events(run, state, &before.view, &effects.events);
     if let (Some(message), Some(outcome)) = (message, effects.outcomes.first()) {
-        outcomes::handle_outcome(run, state, &before, Delivery { message, time_steps }, outcome);
+        outcomes::handle_outcome(run, state, Delivery { message, time_steps, before: &before }, outcome);
     }
     if matches!(message, Some(Message { kind: MessageKind::Abandon { .. }, .. })) {
         checks::check_abandon_spares_other_calls(state, &effects.events);
@@ -37,10 +39,9 @@ pub(super) fn apply_entry(run: &CheckRun, state: &mut State, message: Option<&Me
     if state.machine_state.view.has_overdue_item {
         run.coverage.record(CoveragePoint::ExpiryDeferred);
     }
-    if time_advanced {
-        let now = state.now;
+    if time_steps > 0 {
         for client in &mut state.clients {
-            Arc::make_mut(client).clear_expired_deadlines(now);
+            Arc::make_mut(client).clear_expired_deadlines(state.now);
         }
     }
     checks::check_machine_invariants(run, state, &before.view, &effects.events);

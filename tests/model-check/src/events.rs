@@ -7,7 +7,7 @@ use super::coverage::CoveragePoint;
 use super::invariant::Invariant;
 use super::message::{MessageKind, RequestKey, request_key, session_id};
 use super::run::CheckRun;
-use super::scenario::{LOCK_NAMES, LeasePlan, LockIndex, SHARED, Scenario};
+use super::scenario::{AcquirePlan, LOCK_NAMES, LeasePlan, LockIndex, SHARED, Scenario};
 use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::view::{MachineView, RequestStatus};
@@ -25,23 +25,19 @@ pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineV
                 run.coverage.record(if waited { CoveragePoint::GrantAfterWait } else { CoveragePoint::ImmediateGrant });
                 check_waiter_not_expired(state, key, granted);
                 check_and_record_grant(run, state, key, *attempt, granted, waited);
-                respond_to_waiting_calls(scenario, state, key, *attempt, granted);
+                respond_to_waiting_calls(run, state, key, *attempt, granted);
             }
             EventKind::WaitEnded { request, attempt, reason, timed_out, .. } => {
                 let key = request_key(*request);
                 state.request_history_mut(key).wait_deadline = None;
                 if *timed_out {
                     run.coverage.record(CoveragePoint::WaitTimedOut);
-                } else if *reason == LossReason::Expired && !state.clients[usize::from(key.0)].tasks.is_empty() {
+                } else if *reason == LossReason::Expired && !state.client(key.0).tasks.is_empty() {
                     run.coverage.record(CoveragePoint::SessionExpiredWithWaiter);
                 }
                 let grant_lost = !timed_out && *reason != LossReason::Cancelled;
-                respond_to_calls(
-                    state,
-                    key,
-                    |call| u32::from(call.attempt) == *attempt,
-                    &Response::NotGranted { grant_lost },
-                );
+                let response = Response::NotGranted { grant_lost };
+                respond_to_calls(state, key, |call| u32::from(call.attempt) == *attempt, &response);
             }
             EventKind::Queued { request, attempt, .. } => {
                 record_wait_deadline(scenario, state, request_key(*request));
@@ -53,7 +49,7 @@ pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineV
                 if *reason == LossReason::Expired {
                     run.coverage.record(CoveragePoint::LeaseExpired);
                 }
-                record_loss(scenario, state, before, name, token.0, *reason);
+                record_loss(run, state, before, name, token.0, *reason);
             }
             EventKind::SessionOpened { lease, .. } => {
                 run.coverage.record(CoveragePoint::SessionOpened);
@@ -62,7 +58,7 @@ pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineV
                 let until = (state.now + ttl).min(scenario.steps_max);
                 state.ghost_mut().session_deadlines.insert(client, until);
                 if state.ghost.ended_sessions.contains(&client) {
-                    state.record_violation(Invariant::NothingOutlivesItsLease, || format!("session {lease} came back"));
+                    state.record_violation(Invariant::NothingOutlivesItsLease, format!("session {lease} came back"));
                 }
             }
             EventKind::SessionEnded { lease, reason, .. } => {
@@ -86,35 +82,20 @@ pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineV
 /// A waiting call learns of its grant from the log. If the request may have been sent more than once, the node responds
 /// only after its own send has been applied, because until then another node could still undo the grant. A try-lock
 /// receives only the outcome of its own send.
-fn respond_to_waiting_calls(
-    scenario: &Scenario,
-    state: &mut State,
-    key: RequestKey,
-    attempt: u32,
-    granted: &GrantOutcome,
-) {
-    let Some((task, acquire_index)) = plan_position_of(state, key) else { return };
-    let plan = scenario.acquire_plan(key.0, task, acquire_index);
-    if plan.wait_steps == 0 {
-        return;
-    }
+fn respond_to_waiting_calls(run: &CheckRun, state: &mut State, key: RequestKey, attempt: u32, granted: &GrantOutcome) {
+    let scenario = &run.scenario;
+    let Some(plan) = plan_of(scenario, state, key).filter(|plan| plan.wait_steps > 0) else { return };
     let response = grant_response(scenario, state, key, granted);
     let respond_to_all =
         plan.sends_per_attempt == 0 || scenario.seeded_bug == Some(SeededBug::RespondsBeforeOwnSendIsApplied);
-    let applied_calls =
-        state.ghost.requests.get(&key).map(|history| history.abandonable_calls.clone()).unwrap_or_default();
-    respond_to_calls(
-        state,
-        key,
-        |call| u32::from(call.attempt) == attempt && (respond_to_all || applied_calls.contains(&call)),
-        &response,
-    );
+    let applied = state.ghost.requests.get(&key).map(|history| history.abandonable_calls.clone()).unwrap_or_default();
+    let is_recipient = |call: CallId| u32::from(call.attempt) == attempt && (respond_to_all || applied.contains(&call));
+    respond_to_calls(state, key, is_recipient, &response);
 }
 
 fn record_wait_deadline(scenario: &Scenario, state: &mut State, key: RequestKey) {
-    let Some((task, acquire_index)) = plan_position_of(state, key) else { return };
-    let until = state.now + scenario.acquire_plan(key.0, task, acquire_index).wait_steps;
-    state.request_history_mut(key).wait_deadline = Some(until.min(scenario.steps_max));
+    let Some(plan) = plan_of(scenario, state, key) else { return };
+    state.request_history_mut(key).wait_deadline = Some((state.now + plan.wait_steps).min(scenario.steps_max));
 }
 
 /// Checks that neither the granted wait nor its session is past its deadline.
@@ -123,9 +104,8 @@ fn check_waiter_not_expired(state: &mut State, key: RequestKey, granted: &GrantO
     let session_deadline = state.ghost.session_deadlines.get(&key.0).copied().filter(|_| granted.lease.is_session());
     let now = state.now;
     for until in [wait_deadline, session_deadline].into_iter().flatten().filter(|until| *until < now) {
-        state.record_violation(Invariant::ExpiredWaitersAreNotGranted, || {
-            format!("{key:?} was granted, and was over after {until}")
-        });
+        let message = format!("{key:?} was granted, and was over after {until}");
+        state.record_violation(Invariant::ExpiredWaitersAreNotGranted, message);
     }
 }
 
@@ -147,7 +127,7 @@ fn record_crashed_client_expiry(run: &CheckRun, state: &State, before: &MachineV
         EventKind::Lost { token, reason: LossReason::Expired, .. } => request_of_token(before, token.0),
         _ => None,
     });
-    if expired.into_iter().any(|(client, _)| state.clients[usize::from(client)].crashed) {
+    if expired.into_iter().any(|(client, _)| state.client(client).crashed) {
         run.coverage.record(CoveragePoint::CrashedClientLeaseExpired);
     }
 }
@@ -169,6 +149,10 @@ pub(super) fn plan_position_of(state: &State, key: RequestKey) -> Option<(u8, u8
     })
 }
 
+pub(super) fn plan_of<'a>(scenario: &'a Scenario, state: &State, key: RequestKey) -> Option<&'a AcquirePlan> {
+    plan_position_of(state, key).map(|(task, acquire_index)| scenario.acquire_plan(key.0, task, acquire_index))
+}
+
 fn lock_index(name: &str) -> LockIndex {
     LOCK_NAMES.iter().position(|lock| *lock == name).map_or(LockIndex::MAX, |index| index as LockIndex)
 }
@@ -181,11 +165,9 @@ fn check_and_record_grant(
     granted: &GrantOutcome,
     waited: bool,
 ) {
-    let Some((task, acquire_index)) = plan_position_of(state, key) else {
-        return state
-            .record_violation(Invariant::OneEffectPerRequest, || format!("{key:?} was granted, and never asked"));
+    let Some(plan) = plan_of(&run.scenario, state, key) else {
+        return state.record_violation(Invariant::OneEffectPerRequest, format!("{key:?} was granted, and never asked"));
     };
-    let plan = run.scenario.acquire_plan(key.0, task, acquire_index);
     let downgrade = plan.lease == LeasePlan::Convert && plan.locks[0].1 == SHARED;
     if plan.lease == LeasePlan::Convert {
         run.coverage.record(match (downgrade, waited) {
@@ -197,52 +179,40 @@ fn check_and_record_grant(
     for grant in granted.grants.iter() {
         let (token, highest_token) = (grant.token.0, state.ghost.highest_token);
         if token <= highest_token {
-            state.record_violation(Invariant::TokensIncrease, || {
-                format!("token {token} was given out after {highest_token}")
-            });
+            let message = format!("token {token} was given out after {highest_token}");
+            state.record_violation(Invariant::TokensIncrease, message);
         }
         state.ghost_mut().highest_token = highest_token.max(token);
         let delay = state.ghost.lock_delay_deadlines[usize::from(lock_index(&grant.name))];
         if delay >= Some(state.now) && !downgrade {
-            let name = &grant.name;
-            state.record_violation(Invariant::LockDelaysAreEnforced, || {
-                format!("{name} was granted within its lock-delay: {delay:?}")
-            });
+            let message = format!("{} was granted within its lock-delay: {delay:?}", grant.name);
+            state.record_violation(Invariant::LockDelaysAreEnforced, message);
         }
     }
     let history = state.request_history_mut(key);
-    let (previous_attempt, cancelled_grant) =
-        (history.granted_attempt.replace(attempt), std::mem::take(&mut history.is_grant_cancelled));
-    match previous_attempt {
-        Some(previous_attempt) if !cancelled_grant || previous_attempt >= attempt => state
-            .record_violation(Invariant::OneEffectPerRequest, || {
-                format!("{key:?} was granted to attempt {previous_attempt}, and again to attempt {attempt}")
-            }),
+    let was_cancelled = std::mem::take(&mut history.is_grant_cancelled);
+    match history.granted_attempt.replace(attempt) {
+        Some(previous) if !was_cancelled || previous >= attempt => {
+            let message = format!("{key:?} was granted to attempt {previous}, and again to attempt {attempt}");
+            state.record_violation(Invariant::OneEffectPerRequest, message);
+        }
         Some(_) => run.coverage.record(CoveragePoint::GrantAfterCancel),
         None => {}
     }
 }
 
-fn record_loss(
-    scenario: &Scenario,
-    state: &mut State,
-    before: &MachineView,
-    name: &str,
-    token: u64,
-    reason: LossReason,
-) {
+fn record_loss(run: &CheckRun, state: &mut State, before: &MachineView, name: &str, token: u64, reason: LossReason) {
     if reason == LossReason::Forced {
         state.ghost_mut().force_released_tokens.insert(token);
     }
     let starts_delay = matches!(reason, LossReason::Forced | LossReason::Expired);
     let request = request_of_token(before, token).or_else(|| request_of_token(&state.machine_state.view, token));
-    let Some((key, (task, acquire_index))) = request.and_then(|key| Some((key, plan_position_of(state, key)?))) else {
-        return;
-    };
+    let Some(key) = request else { return };
+    let Some((task, acquire_index)) = plan_position_of(state, key) else { return };
+    let plan_at = |acquire_index| run.scenario.acquire_plan(key.0, task, acquire_index);
+    let plan = plan_at(acquire_index);
     // A conversion keeps the lock delay of the original grant.
-    let acquire_index =
-        if scenario.acquire_plan(key.0, task, acquire_index).lease == LeasePlan::Convert { 0 } else { acquire_index };
-    let delay = scenario.acquire_plan(key.0, task, acquire_index).lock_delay;
+    let delay = if plan.lease == LeasePlan::Convert { plan_at(0).lock_delay } else { plan.lock_delay };
     if starts_delay && delay > 0 {
         let until = Some(state.now + delay);
         let last = &mut state.ghost_mut().lock_delay_deadlines[usize::from(lock_index(name))];
@@ -253,8 +223,7 @@ fn record_loss(
 /// Builds the response for a granted call.
 pub(super) fn grant_response(scenario: &Scenario, state: &State, key: RequestKey, granted: &GrantOutcome) -> Response {
     let grants = granted.grants.iter().map(|grant| (lock_index(&grant.name), grant.mode, grant.token.0)).collect();
-    let phase =
-        state.clients[usize::from(key.0)].tasks.iter().find(|task| task.counter == key.1).map(|task| &task.phase);
+    let phase = state.client(key.0).tasks.iter().find(|task| task.counter == key.1).map(|task| &task.phase);
     let is_session_lease = granted.lease == session_id(key.0);
     let local_deadline = match phase {
         // This is also safe for an earlier call, because `left_ms` is measured from the current log time.
@@ -274,7 +243,7 @@ pub(super) fn respond_to_calls(
     response: &Response,
 ) {
     let is_awaiting = |task: &Task| task.counter == counter && task.phase.calls().any(|call| call.response.is_none());
-    let client_state = &state.clients[usize::from(client)];
+    let client_state = state.client(client);
     if client_state.crashed || !client_state.tasks.iter().any(is_awaiting) {
         return;
     }

@@ -1,6 +1,6 @@
 //! Liveness check: without further messages, all locks are eventually freed and all request records removed.
 
-use leasehold_state_machine::{Command, LogTime, Operation, REQUEST_RETENTION_MS};
+use leasehold_state_machine::{Command, Operation, REQUEST_RETENTION_MS};
 
 use super::machine_state::{MachineState, apply};
 use super::scenario::{LeasePlan, Scenario};
@@ -22,7 +22,7 @@ pub(super) fn find_violation(scenario: &Scenario, machine_state: &MachineState) 
             return Some(format!("held or awaited longer than {bound}: {:?}", read_view(scenario, &machine)));
         }
         let at = if scenario.seeded_bug == Some(SeededBug::FreezesLogTime) { start } else { at };
-        tick(&mut machine, at);
+        apply(&mut machine, at, vec![Command { principal: None, not_after: None, operation: Operation::Tick }]);
         entries += 1;
         if entries > 200 {
             return Some(format!("not over after {entries} entries: {:?}", read_view(scenario, &machine)));
@@ -32,29 +32,15 @@ pub(super) fn find_violation(scenario: &Scenario, machine_state: &MachineState) 
     (!remaining.is_idle() || !remaining.requests.is_empty()).then(|| format!("left for ever: {remaining:?}"))
 }
 
-fn tick(machine: &mut leasehold_state_machine::StateMachine, at: LogTime) {
-    apply(machine, at, vec![Command { principal: None, not_after: None, operation: Operation::Tick }]);
-}
-
 /// Returns an upper bound on how long locks can stay held or contended without messages: each request in turn holds its
 /// lock for its TTL and lock delay, or waits until its deadline.
 fn drain_time_bound_ms(scenario: &Scenario) -> u64 {
     let sessions = scenario.clients.iter().filter_map(|client| client.session).map(|session| session.ttl);
-    let plans = scenario.clients.iter().flat_map(|client| &client.tasks).flat_map(|task| &task.acquires);
-    let durations = plans.map(|plan| {
-        let ttl = match plan.lease {
-            LeasePlan::Dedicated(ttl) => ttl,
-            LeasePlan::Session | LeasePlan::Convert => 0,
-        };
-        ttl + plan.lock_delay + 2
+    let durations = scenario.acquire_plans().map(|plan| match plan.lease {
+        LeasePlan::Dedicated(ttl) => ttl + plan.lock_delay + 2,
+        LeasePlan::Session | LeasePlan::Convert => plan.lock_delay + 2,
     });
-    let waits = scenario
-        .clients
-        .iter()
-        .flat_map(|client| &client.tasks)
-        .flat_map(|task| &task.acquires)
-        .map(|plan| plan.wait_steps);
-    let longest_wait = waits.max().unwrap_or(0);
+    let longest_wait = scenario.acquire_plans().map(|plan| plan.wait_steps).max().unwrap_or(0);
     durations.chain(sessions.map(|ttl| ttl + 1)).map(|steps| scenario.steps_to_ms(steps)).sum::<u64>()
         + scenario.steps_to_ms(longest_wait)
 }

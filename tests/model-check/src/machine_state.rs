@@ -98,9 +98,8 @@ pub(super) fn apply(machine: &mut StateMachine, at: LogTime, commands: Vec<Comma
 
 impl MachineState {
     pub(super) fn to_machine(&self, scenario: &Scenario) -> StateMachine {
-        StateMachine::from_rows(self.rows.iter().cloned())
-            .expect("its own rows make a machine")
-            .with_bounds(scenario.bounds)
+        let machine = StateMachine::from_rows(self.rows.iter().cloned()).expect("its own rows make a machine");
+        machine.with_bounds(scenario.bounds)
     }
 
     /// Returns the cached result of [`liveness::find_violation`].

@@ -28,13 +28,11 @@ pub(super) struct Message {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum MessageKind {
-    OpenSession {
-        client: u8,
-    },
-    CloseLease {
-        client: u8,
-        lease: u128,
-    },
+    /// Opens the session whose ID is derived from the client index.
+    OpenSession { client: u8 },
+    /// Closes the client's session or a dedicated lease.
+    CloseLease { client: u8, lease: u128 },
+    /// One call of the acquire at `acquire_index` in the task's plan.
     Acquire {
         client: u8,
         task: u8,
@@ -45,32 +43,15 @@ pub(super) enum MessageKind {
         converted_token: Option<u64>,
     },
     /// A cancel sent by the client.
-    Cancel {
-        client: u8,
-        task: u8,
-        counter: u8,
-        attempt: u8,
-    },
+    Cancel { client: u8, task: u8, counter: u8, attempt: u8 },
     /// A cancel sent by a node for an aborted call whose outcome it has seen.
-    Abandon {
-        client: u8,
-        counter: u8,
-        call: CallId,
-    },
-    Release {
-        client: u8,
-        locks: Vec<(LockIndex, u64)>,
-    },
-    Renew {
-        client: u8,
-        lease: u128,
-        sent_at: u8,
-    },
-    ForceRelease {
-        client: u8,
-        lock: LockIndex,
-        token: u64,
-    },
+    Abandon { client: u8, counter: u8, call: CallId },
+    /// Releases each lock by its token.
+    Release { client: u8, locks: Vec<(LockIndex, u64)> },
+    /// The client measures the renewed lease from step `sent_at`.
+    Renew { client: u8, lease: u128, sent_at: u8 },
+    /// Force-releases the grant that the client looked up.
+    ForceRelease { client: u8, lock: LockIndex, token: u64 },
 }
 
 pub(super) fn session_id(client: u8) -> LeaseId {
@@ -119,9 +100,8 @@ impl Message {
                 let by_name = scenario.seeded_bug == Some(SeededBug::ReleasesByName);
                 let holder = |lock: LockIndex| view.locks[usize::from(lock)].holders.first().map(|holder| holder.token);
                 let token = |lock: LockIndex, token: u64| if by_name { holder(lock).unwrap_or(token) } else { token };
-                let to_held_lock =
-                    |(lock, client_token): &(LockIndex, u64)| held_lock(*lock, token(*lock, *client_token));
-                let locks = locks.iter().map(to_held_lock).collect();
+                let locks =
+                    locks.iter().map(|&(lock, client_token)| held_lock(lock, token(lock, client_token))).collect();
                 Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false })
             }
             MessageKind::Renew { lease, .. } => {
@@ -153,8 +133,7 @@ impl Message {
             unreachable!("only called for an acquire")
         };
         let plan = scenario.acquire_plan(client, task, acquire_index);
-        let request =
-            |(lock, mode): &(LockIndex, _)| LockRequest { name: LOCK_NAMES[usize::from(*lock)].into(), mode: *mode };
+        let request = |&(lock, mode): &(LockIndex, _)| LockRequest { name: LOCK_NAMES[usize::from(lock)].into(), mode };
         let lease = match plan.lease {
             LeasePlan::Dedicated(ttl) => LeaseRequest::Own { ttl_ms: scenario.steps_to_ms(ttl) },
             LeasePlan::Session => LeaseRequest::Session { session: session_id(client) },
@@ -168,6 +147,7 @@ impl Message {
             _ => tasks[usize::from(task)].actor,
         };
         let lock_delay = if scenario.seeded_bug == Some(SeededBug::DropsLockDelay) { 0 } else { plan.lock_delay };
+        let wait_ms = scenario.steps_to_ms(plan.wait_steps);
         Operation::Acquire(Acquire {
             request: request_id((client, counter)),
             attempt: u32::from(call.attempt),
@@ -177,11 +157,7 @@ impl Message {
             owner: if has_dedicated_lease { format!("client-{client}") } else { String::new() },
             metadata: String::new(),
             lease,
-            wait: if plan.wait_steps == 0 {
-                Wait::Try
-            } else {
-                Wait::For { wait_ms: scenario.steps_to_ms(plan.wait_steps) }
-            },
+            wait: if plan.wait_steps == 0 { Wait::Try } else { Wait::For { wait_ms } },
             actor: actor.map(str::to_owned),
             lock_delay_ms: scenario.steps_to_ms(lock_delay),
             value: Default::default(),

@@ -1,47 +1,36 @@
 //! Delivers command outcomes to clients and records them for the invariant checks.
 
-use leasehold_state_machine::{CancelOutcome, LEVEL_RESEND_TRACKING, Outcome, Rejection, RenewOutcome};
+use leasehold_state_machine::{CancelOutcome, LEVEL_RESEND_TRACKING, LossReason, Outcome, Rejection, RenewOutcome};
 
 use super::client::{AcquirePhase, CallId, Response, SessionState};
 use super::coverage::CoveragePoint;
 use super::deadlocks;
 use super::delivery::Delivery;
-use super::events::{grant_response, plan_position_of, respond_to_calls};
-use super::invariant::Invariant;
-use super::machine_state::MachineState;
+use super::events::{grant_response, plan_of, respond_to_calls};
+use super::invariant::Invariant::ValidCommandsAreAccepted;
 use super::message::{Message, MessageKind, RequestKey, last_sent_call, session_id};
 use super::run::CheckRun;
-use super::scenario::Scenario;
+use super::scenario::{AcquirePlan, Scenario};
 use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::transition::task_mut;
 
-/// Handles the outcome of a delivered message. `before` is the machine state before the entry.
-pub(super) fn handle_outcome(
-    run: &CheckRun,
-    state: &mut State,
-    before: &MachineState,
-    delivery: Delivery<'_>,
-    outcome: &Outcome,
-) {
+/// Handles the outcome of a delivered message.
+pub(super) fn handle_outcome(run: &CheckRun, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
     let message = delivery.message;
     match (&message.kind, outcome) {
         (_, Outcome::Refused(rejection)) => handle_rejection(run, state, message, rejection),
-        (MessageKind::Acquire { client, counter, call, .. }, _) => {
-            handle_acquire_outcome(run, state, before, delivery, (*client, *counter), *call, outcome);
-        }
-        (MessageKind::OpenSession { client }, Outcome::Opened(opened)) => {
-            match state.clients[usize::from(*client)].session {
-                SessionState::Opening { sent_at } => {
-                    let local_deadline = state.last_valid_step(&run.scenario, sent_at, opened.left_ms);
-                    state.client_mut(*client).session = SessionState::Open { local_deadline };
-                }
-                _ => run.coverage.record(CoveragePoint::DuplicateSessionOpen),
+        (MessageKind::Acquire { .. }, _) => handle_acquire_outcome(run, state, delivery, outcome),
+        (MessageKind::OpenSession { client }, Outcome::Opened(opened)) => match state.client(*client).session {
+            SessionState::Opening { sent_at } => {
+                let local_deadline = state.last_valid_step(&run.scenario, sent_at, opened.left_ms);
+                state.client_mut(*client).session = SessionState::Open { local_deadline };
             }
-        }
-        (MessageKind::Cancel { client, task, counter, attempt }, Outcome::Cancelled(cancelled)) => {
+            _ => run.coverage.record(CoveragePoint::DuplicateSessionOpen),
+        },
+        (MessageKind::Cancel { client, counter, attempt, .. }, Outcome::Cancelled(cancelled)) => {
             record_cancel_outcome(run, state, (*client, *counter), u32::from(*attempt), cancelled);
-            handle_cancel_response(run, state, *client, *task, *counter, *attempt, cancelled);
+            handle_cancel_response(run, state, message, cancelled);
         }
         (MessageKind::Abandon { client, counter, call }, Outcome::Cancelled(cancelled)) => {
             record_cancel_outcome(run, state, (*client, *counter), u32::from(call.attempt), cancelled);
@@ -58,15 +47,12 @@ pub(super) fn handle_outcome(
                 run.coverage.record(CoveragePoint::SessionClosed);
             }
         }
-        (MessageKind::ForceRelease { .. }, Outcome::ForceReleased(released)) => {
-            run.coverage.record(if released.released {
-                CoveragePoint::ForceReleased
-            } else {
-                CoveragePoint::ForceReleasedTooLate
-            });
+        (MessageKind::ForceRelease { .. }, Outcome::ForceReleased(force)) => {
+            let point = if force.released { CoveragePoint::ForceReleased } else { CoveragePoint::ForceReleasedTooLate };
+            run.coverage.record(point);
         }
         (kind, outcome) => {
-            state.record_violation(Invariant::ValidCommandsAreAccepted, || format!("{kind:?} is answered {outcome:?}"));
+            state.record_violation(ValidCommandsAreAccepted, format!("{kind:?} is answered {outcome:?}"))
         }
     }
 }
@@ -82,30 +68,20 @@ fn handle_rejection(run: &CheckRun, state: &mut State, message: &Message, reject
             | Rejection::Quiet { .. }
             | Rejection::Denied(_)
     );
-    if is_client_error {
-        return state.record_violation(Invariant::ValidCommandsAreAccepted, || {
-            format!("{:?} is refused: {rejection}", message.kind)
-        });
-    }
     match message.kind {
-        MessageKind::Acquire { client, counter, call, .. } => {
+        MessageKind::Acquire { client, counter, call, .. } if !is_client_error => {
             handle_acquire_rejection(run, state, (client, counter), call, rejection)
         }
-        MessageKind::OpenSession { client } => {
-            let opening = matches!(state.clients[usize::from(client)].session, SessionState::Opening { .. });
-            if opening && matches!(rejection, Rejection::NoSession { .. }) {
-                state.client_mut(client).session = SessionState::Ended;
-            }
+        MessageKind::OpenSession { client } if !is_client_error => {
             if matches!(rejection, Rejection::NoSession { .. }) {
+                if matches!(state.client(client).session, SessionState::Opening { .. }) {
+                    state.client_mut(client).session = SessionState::Ended;
+                }
                 run.coverage.record(CoveragePoint::EndedSessionNotReopened);
             }
         }
         _ if matches!(rejection, Rejection::TooLate { .. }) => run.coverage.record(CoveragePoint::AttemptTooLate),
-        _ => {
-            state.record_violation(Invariant::ValidCommandsAreAccepted, || {
-                format!("{:?} is refused: {rejection}", message.kind)
-            });
-        }
+        _ => state.record_violation(ValidCommandsAreAccepted, format!("{:?} is refused: {rejection}", message.kind)),
     }
 }
 
@@ -119,8 +95,8 @@ fn handle_acquire_rejection(run: &CheckRun, state: &mut State, key: RequestKey, 
             return run.coverage.record(CoveragePoint::AttemptBelowLowWaterMark);
         }
         Rejection::Superseded { .. } | Rejection::AlreadyAnswered { .. } => {
-            let message = || format!("attempt {attempt} of {key:?}, which its client awaits, is refused: {rejection}");
-            return state.record_violation(Invariant::ValidCommandsAreAccepted, message);
+            let message = format!("attempt {attempt} of {key:?}, which its client awaits, is refused: {rejection}");
+            return state.record_violation(ValidCommandsAreAccepted, message);
         }
         Rejection::LimitConflict { .. } => run.coverage.record(CoveragePoint::LimitConflict),
         Rejection::LimitReached { .. } => run.coverage.record(CoveragePoint::LimitReached),
@@ -142,7 +118,7 @@ fn is_current_attempt(state: &State, (client, counter): RequestKey, attempt_numb
         AcquirePhase::Cancelling { attempt } => u32::from(*attempt) == attempt_number,
         AcquirePhase::Ready | AcquirePhase::Finished { .. } => false,
     };
-    let client_state = &state.clients[usize::from(client)];
+    let client_state = state.client(client);
     !client_state.crashed && client_state.tasks.iter().any(|task| task.counter == counter && is_awaiting(&task.phase))
 }
 
@@ -162,23 +138,16 @@ fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestK
     };
     let is_recorded = |history: &RequestHistory| history.abandonable_calls.contains(&call);
     if is_abandonable
-        && plan_position_of(state, key)
-            .is_some_and(|(task, acquire_index)| scenario.acquire_plan(key.0, task, acquire_index).is_abortable())
+        && plan_of(scenario, state, key).is_some_and(AcquirePlan::is_abortable)
         && !state.ghost.requests.get(&key).is_some_and(is_recorded)
     {
         state.request_history_mut(key).abandonable_calls.insert(call);
     }
 }
 
-fn handle_acquire_outcome(
-    run: &CheckRun,
-    state: &mut State,
-    before: &MachineState,
-    delivery: Delivery<'_>,
-    key: RequestKey,
-    call: CallId,
-    outcome: &Outcome,
-) {
+fn handle_acquire_outcome(run: &CheckRun, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
+    let MessageKind::Acquire { client, counter, call, .. } = delivery.message.kind else { return };
+    let key = (client, counter);
     let attempt = u32::from(call.attempt);
     let is_new_attempt = state.ghost.requests.get(&key).is_none_or(|history| history.applied_attempt < attempt);
     record_applied_attempt(state, key, attempt);
@@ -192,32 +161,25 @@ fn handle_acquire_outcome(
             grant_response(&run.scenario, state, key, granted)
         }
         Outcome::Held(held) => {
-            run.coverage.record(if held.delay_left_ms > 0 {
-                CoveragePoint::BlockedByLockDelay
-            } else {
-                CoveragePoint::TryLockDenied
-            });
+            let is_delayed = held.delay_left_ms > 0;
+            let point = if is_delayed { CoveragePoint::BlockedByLockDelay } else { CoveragePoint::TryLockDenied };
+            run.coverage.record(point);
             Response::NotGranted { grant_lost: false }
         }
         Outcome::Ended(ended) => {
-            let cancelled = ended.reason == leasehold_state_machine::LossReason::Cancelled;
-            run.coverage.record(if cancelled {
-                CoveragePoint::AttemptAlreadyCancelled
-            } else {
-                CoveragePoint::AttemptAlreadyEnded
+            run.coverage.record(match ended.reason {
+                LossReason::Cancelled => CoveragePoint::AttemptAlreadyCancelled,
+                _ => CoveragePoint::AttemptAlreadyEnded,
             });
             Response::NotGranted { grant_lost: ended.token.is_some() }
         }
         Outcome::Deadlock(deadlock) => {
             if is_new_attempt {
-                deadlocks::check_reported_deadlock(run, state, before, delivery, deadlock);
+                deadlocks::check_reported_deadlock(run, state, delivery, deadlock);
             }
             Response::NotGranted { grant_lost: false }
         }
-        outcome => {
-            return state
-                .record_violation(Invariant::ValidCommandsAreAccepted, || format!("{key:?} is answered {outcome:?}"));
-        }
+        outcome => return state.record_violation(ValidCommandsAreAccepted, format!("{key:?} is answered {outcome:?}")),
     };
     respond_to_calls(state, key, |candidate| candidate == call, &response);
 }
@@ -240,35 +202,22 @@ fn record_cancel_outcome(run: &CheckRun, state: &mut State, key: RequestKey, att
 }
 
 /// Delivers the response to a client's cancel.
-fn handle_cancel_response(
-    run: &CheckRun,
-    state: &mut State,
-    client: u8,
-    task: u8,
-    counter: u8,
-    attempt: u8,
-    cancelled: &CancelOutcome,
-) {
-    let client_state = &state.clients[usize::from(client)];
-    let task_state = &client_state.tasks[usize::from(task)];
-    if client_state.crashed
-        || task_state.counter != counter
-        || task_state.phase != (AcquirePhase::Cancelling { attempt })
-    {
+fn handle_cancel_response(run: &CheckRun, state: &mut State, message: &Message, cancelled: &CancelOutcome) {
+    let MessageKind::Cancel { client, task, counter, attempt } = message.kind else { return };
+    let task_state = &state.client(client).tasks[usize::from(task)];
+    let is_awaited = task_state.counter == counter && task_state.phase == AcquirePhase::Cancelling { attempt };
+    if state.client(client).crashed || !is_awaited {
         return;
     }
     match cancelled {
         CancelOutcome::Superseded => {
-            return state.record_violation(Invariant::ValidCommandsAreAccepted, || {
-                format!("the last cancel of {:?} came late", (client, counter))
-            });
+            let message = format!("the last cancel of {:?} came late", (client, counter));
+            return state.record_violation(ValidCommandsAreAccepted, message);
         }
         CancelOutcome::Kept { token, mode } => {
             let lock = run.scenario.acquire_plan(client, task, task_state.acquire_index).locks[0].0;
-            for held_grant in
-                task_mut(state, client, task).held_grants.iter_mut().filter(|held_grant| held_grant.lock == lock)
-            {
-                (held_grant.token, held_grant.mode) = (token.0, *mode);
+            for held in task_mut(state, client, task).held_grants.iter_mut().filter(|held| held.lock == lock) {
+                (held.token, held.mode) = (token.0, *mode);
             }
         }
         CancelOutcome::LeftQueue | CancelOutcome::UndidGrant | CancelOutcome::NotFound => {}
@@ -285,7 +234,7 @@ fn handle_renew_response(run: &CheckRun, state: &mut State, client: u8, lease: u
     {
         state.ghost_mut().session_deadlines.insert(client, until);
     }
-    if state.clients[usize::from(client)].crashed {
+    if state.client(client).crashed {
         return;
     }
     match renewed {
@@ -310,8 +259,6 @@ fn handle_renew_response(run: &CheckRun, state: &mut State, client: u8, lease: u
             }
             client_state.remove_grants_of_lease(lease);
         }
-        renewed => {
-            state.record_violation(Invariant::ValidCommandsAreAccepted, || format!("a renewal is answered {renewed:?}"))
-        }
+        renewed => state.record_violation(ValidCommandsAreAccepted, format!("a renewal is answered {renewed:?}")),
     }
 }

@@ -13,24 +13,9 @@ const SHARD_COUNT: usize = 64;
 pub(super) struct CheckRun {
     pub(super) scenario: Scenario,
     pub(super) coverage: Coverage,
-    state_cache: MachineStateCache,
+    /// Weak references to the machine states in use, keyed by exact hash.
+    state_cache: [Mutex<CacheShard>; SHARD_COUNT],
 }
-
-impl CheckRun {
-    pub(super) fn new(scenario: Scenario) -> Self {
-        Self { scenario, coverage: Coverage::default(), state_cache: MachineStateCache::default() }
-    }
-
-    /// Returns a shared instance of this machine state. Many model states differ only in their clients, so sharing lets
-    /// the effect of an entry be computed once.
-    pub(super) fn intern(&self, machine_state: MachineState) -> Arc<MachineState> {
-        self.state_cache.intern(machine_state)
-    }
-}
-
-/// Weak references to the machine states in use, keyed by exact hash.
-#[derive(Debug)]
-struct MachineStateCache([Mutex<CacheShard>; SHARD_COUNT]);
 
 #[derive(Debug, Default)]
 struct CacheShard {
@@ -38,15 +23,15 @@ struct CacheShard {
     purge_threshold: usize,
 }
 
-impl Default for MachineStateCache {
-    fn default() -> Self {
-        Self(std::array::from_fn(|_| Mutex::default()))
+impl CheckRun {
+    pub(super) fn new(scenario: Scenario) -> Self {
+        Self { scenario, coverage: Coverage::default(), state_cache: std::array::from_fn(|_| Mutex::default()) }
     }
-}
 
-impl MachineStateCache {
-    fn intern(&self, machine_state: MachineState) -> Arc<MachineState> {
-        let mut shard = lock_ignoring_poison(&self.0[machine_state.exact_hash as usize % SHARD_COUNT]);
+    /// Returns a shared instance of this machine state. Many model states differ only in their clients, so sharing lets
+    /// the effect of an entry be computed once.
+    pub(super) fn intern(&self, machine_state: MachineState) -> Arc<MachineState> {
+        let mut shard = lock_ignoring_poison(&self.state_cache[machine_state.exact_hash as usize % SHARD_COUNT]);
         if let Some(existing) = shard.states.get(&machine_state.exact_hash).and_then(Weak::upgrade) {
             return existing;
         }

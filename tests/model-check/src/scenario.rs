@@ -72,15 +72,13 @@ impl Scenario {
     }
 
     #[must_use]
-    pub fn at_level(mut self, level: u32) -> Self {
-        self.level = level;
-        self
+    pub fn at_level(self, level: u32) -> Self {
+        Self { level, ..self }
     }
 
     #[must_use]
-    pub fn with_low_water_marks(mut self) -> Self {
-        self.sends_low_water_mark = true;
-        self
+    pub fn with_low_water_marks(self) -> Self {
+        Self { sends_low_water_mark: true, ..self }
     }
 
     /// Lengthens the steps so that request records are retained for exactly three of them.
@@ -134,6 +132,11 @@ impl Scenario {
 
     pub(super) fn acquire_plan(&self, client: u8, task: u8, acquire_index: u8) -> &AcquirePlan {
         &self.clients[usize::from(client)].tasks[usize::from(task)].acquires[usize::from(acquire_index)]
+    }
+
+    /// Iterates over the acquires of all clients.
+    pub(super) fn acquire_plans(&self) -> impl Iterator<Item = &AcquirePlan> {
+        self.clients.iter().flat_map(|client| &client.tasks).flat_map(|task| &task.acquires)
     }
 
     pub(super) fn steps_to_ms(&self, steps: u8) -> u64 {
@@ -221,33 +224,28 @@ impl ClientPlan {
     }
 
     #[must_use]
-    pub fn with_unopened_session(mut self) -> Self {
-        self.session = self.session.map(|session| SessionPlan { initially_open: false, ..session });
-        self
+    pub fn with_unopened_session(self) -> Self {
+        Self { session: self.session.map(|session| SessionPlan { initially_open: false, ..session }), ..self }
     }
 
     #[must_use]
-    pub fn with_renewals(mut self, renewals: u8) -> Self {
-        self.renewals_max = renewals;
-        self
+    pub fn with_renewals(self, renewals: u8) -> Self {
+        Self { renewals_max: renewals, ..self }
     }
 
     #[must_use]
-    pub fn allow_crash(mut self) -> Self {
-        self.may_crash = true;
-        self
+    pub fn allow_crash(self) -> Self {
+        Self { may_crash: true, ..self }
     }
 
     #[must_use]
-    pub fn allow_close(mut self) -> Self {
-        self.may_close = true;
-        self
+    pub fn allow_close(self) -> Self {
+        Self { may_close: true, ..self }
     }
 
     #[must_use]
-    pub fn allow_force_release(mut self, lock: LockIndex) -> Self {
-        self.may_force_release = Some(lock);
-        self
+    pub fn allow_force_release(self, lock: LockIndex) -> Self {
+        Self { may_force_release: Some(lock), ..self }
     }
 }
 
@@ -289,44 +287,37 @@ impl AcquirePlan {
     }
 
     #[must_use]
-    pub fn attempts_max(mut self, attempts: u8) -> Self {
-        self.attempts_max = attempts;
-        self
+    pub fn attempts_max(self, attempts: u8) -> Self {
+        Self { attempts_max: attempts, ..self }
     }
 
     #[must_use]
-    pub fn with_lock_delay(mut self, lock_delay: u8) -> Self {
-        self.lock_delay = lock_delay;
-        self
+    pub fn with_lock_delay(self, lock_delay: u8) -> Self {
+        Self { lock_delay, ..self }
     }
 
     #[must_use]
-    pub fn allow_cancel(mut self) -> Self {
-        self.may_cancel = true;
-        self
+    pub fn allow_cancel(self) -> Self {
+        Self { may_cancel: true, ..self }
     }
 
     #[must_use]
-    pub fn allow_abort(mut self) -> Self {
-        self.may_abort = true;
-        self
+    pub fn allow_abort(self) -> Self {
+        Self { may_abort: true, ..self }
     }
 
     #[must_use]
-    pub fn with_sends_per_attempt(mut self, sends: u8) -> Self {
-        self.sends_per_attempt = sends;
-        self
+    pub fn with_sends_per_attempt(self, sends: u8) -> Self {
+        Self { sends_per_attempt: sends, ..self }
     }
 
     #[must_use]
-    pub fn allow_release(mut self) -> Self {
-        self.may_release = true;
-        self
+    pub fn allow_release(self) -> Self {
+        Self { may_release: true, ..self }
     }
 
     #[must_use]
-    pub fn only_while_holding(mut self) -> Self {
-        self.only_while_holding = true;
-        self
+    pub fn only_while_holding(self) -> Self {
+        Self { only_while_holding: true, ..self }
     }
 }

@@ -1,9 +1,11 @@
 //! The scenarios. Together they cover the whole lock model, and each is small enough to be explored exhaustively.
 
-use leasehold_state_machine::LEVEL_MAX;
+use std::collections::BTreeSet;
+
+use leasehold_state_machine::{LEVEL_MAX, Mode};
 
 use super::coverage::CoveragePoint::{self, *};
-use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, SHARED, Scenario, permits};
+use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LockIndex, SHARED, Scenario, permits};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScenarioSize {
@@ -50,18 +52,34 @@ pub fn all(size: ScenarioSize) -> Vec<Scenario> {
     ]
 }
 
+/// Returns an acquire of one lock with a dedicated lease.
+fn dedicated(lock: LockIndex, mode: Mode, ttl: u8, wait: u8) -> AcquirePlan {
+    AcquirePlan::with_dedicated_lease(&[(lock, mode)], ttl, wait)
+}
+
+/// Returns an acquire of one lock in the client's session.
+fn in_session(lock: LockIndex, mode: Mode, wait: u8) -> AcquirePlan {
+    AcquirePlan::in_session(&[(lock, mode)], wait)
+}
+
+/// Returns a client that has no session and makes one acquire.
+fn client(acquire: AcquirePlan) -> ClientPlan {
+    ClientPlan::without_session(vec![acquire])
+}
+
+/// Returns three clients that each have a session and one actor.
+fn three_actors(first: Vec<AcquirePlan>, second: Vec<AcquirePlan>, third: Vec<AcquirePlan>) -> Vec<ClientPlan> {
+    let client = |ttl, actor, acquires| ClientPlan::with_actors(ttl, vec![(actor, acquires)]);
+    vec![client(3, "x", first), client(3, "y", second), client(2, "z", third)]
+}
+
 /// Exclusive locks with dedicated leases: a try-lock and a wait, retries on other nodes, aborted calls, and cancels
 /// that race with grants.
 #[must_use]
 pub fn dedicated_leases(size: ScenarioSize) -> Scenario {
-    let trying = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 0).attempts_max(2).allow_cancel().allow_release(),
-    ]);
-    let waiting = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 2)
-        .attempts_max(size.pick(2, 3))
-        .allow_abort()
-        .allow_release();
-    let waiting = ClientPlan::without_session(vec![waiting]).with_renewals(1);
+    let trying = client(dedicated(LOCK_A, EXCLUSIVE, 2, 0).attempts_max(2).allow_cancel().allow_release());
+    let waiting = dedicated(LOCK_A, EXCLUSIVE, 2, 2).attempts_max(size.pick(2, 3)).allow_abort().allow_release();
+    let waiting = client(waiting).with_renewals(1);
     Scenario::new("own leases", size.pick(3, 4), vec![trying, waiting]).must_cover(&[
         ImmediateGrant,
         GrantAfterWait,
@@ -88,15 +106,9 @@ pub fn dedicated_leases(size: ScenarioSize) -> Scenario {
 /// aborted.
 #[must_use]
 pub fn duplicate_sends(size: ScenarioSize) -> Scenario {
-    let scenario = Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2)).at_level(LEVEL_MAX);
-    scenario.must_cover(&[
-        ImmediateGrant,
-        GrantAfterWait,
-        GrantReturnedToResend,
-        CancelReleasedGrant,
-        CancelLeftQueue,
-        CancelSuperseded,
-    ])
+    let points =
+        [ImmediateGrant, GrantAfterWait, GrantReturnedToResend, CancelReleasedGrant, CancelLeftQueue, CancelSuperseded];
+    Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2)).at_level(LEVEL_MAX).must_cover(&points)
 }
 
 /// A client sends its next attempt before the first has a response, and accepts a response on either call.
@@ -122,40 +134,29 @@ pub fn hedged_attempts_at_old_level(size: ScenarioSize) -> Scenario {
 
 /// Returns one client that sends each attempt up to `sends` times, and one that waits for the same lock.
 fn resending_clients(attempts: u8, sends: u8) -> Vec<ClientPlan> {
-    let first = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 1)
-        .attempts_max(attempts)
-        .with_sends_per_attempt(sends)
-        .allow_release();
-    let second = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 1);
-    vec![ClientPlan::without_session(vec![first]).with_renewals(1), ClientPlan::without_session(vec![second])]
+    let first = dedicated(LOCK_A, EXCLUSIVE, 2, 1).attempts_max(attempts).with_sends_per_attempt(sends).allow_release();
+    let second = dedicated(LOCK_A, EXCLUSIVE, 1, 1);
+    vec![client(first).with_renewals(1), client(second)]
 }
 
 /// Three clients contend for one lock, and one of them may crash while holding or waiting.
 #[must_use]
 pub fn three_client_queue(size: ScenarioSize) -> Scenario {
-    let acquire = |ttl, wait| AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], ttl, wait);
-    let first =
-        ClientPlan::without_session(vec![acquire(1, 1).allow_abort().attempts_max(size.pick(1, 2))]).allow_crash();
-    let second = ClientPlan::without_session(vec![acquire(1, 2).allow_cancel()]).with_renewals(size.pick(0, 1));
-    let third = ClientPlan::without_session(vec![acquire(2, 2).allow_release()]).with_renewals(1);
-    Scenario::new("queue", size.pick(3, 4), vec![first, second, third]).must_cover(&[
-        GrantAfterWait,
-        CancelLeftQueue,
-        CancelReleasedGrant,
-        CrashedClientLeaseExpired,
-        WaitTimedOut,
-        RenewedInTime,
-    ])
+    let acquire = |ttl, wait| dedicated(LOCK_A, EXCLUSIVE, ttl, wait);
+    let first = client(acquire(1, 1).allow_abort().attempts_max(size.pick(1, 2))).allow_crash();
+    let second = client(acquire(1, 2).allow_cancel()).with_renewals(size.pick(0, 1));
+    let third = client(acquire(2, 2).allow_release()).with_renewals(1);
+    let points =
+        [GrantAfterWait, CancelLeftQueue, CancelReleasedGrant, CrashedClientLeaseExpired, WaitTimedOut, RenewedInTime];
+    Scenario::new("queue", size.pick(3, 4), vec![first, second, third]).must_cover(&points)
 }
 
 /// Two sessions are opened, renewed and closed while a lock passes between them.
 #[must_use]
 pub fn sessions(size: ScenarioSize) -> Scenario {
-    let acquire = |wait| AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], wait);
-    let first = ClientPlan::with_session(1, vec![acquire(1).allow_release()])
-        .with_unopened_session()
-        .with_renewals(1)
-        .allow_close();
+    let acquire = |wait| in_session(LOCK_A, EXCLUSIVE, wait);
+    let first = ClientPlan::with_session(1, vec![acquire(1).allow_release()]);
+    let first = first.with_unopened_session().with_renewals(1).allow_close();
     let second = acquire(2).attempts_max(size.pick(1, 2)).allow_release();
     let second = ClientPlan::with_session(1, vec![second]).with_renewals(1).allow_crash();
     Scenario::new("sessions", size.pick(2, 4), vec![first, second]).must_cover(&[
@@ -175,82 +176,54 @@ pub fn sessions(size: ScenarioSize) -> Scenario {
 /// the lock.
 #[must_use]
 pub fn expiring_sessions(size: ScenarioSize) -> Scenario {
-    let acquire = |wait| AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], wait);
+    let acquire = |wait| in_session(LOCK_A, EXCLUSIVE, wait);
     let first =
         ClientPlan::with_session(1, vec![acquire(0).allow_release()]).with_renewals(size.pick(0, 1)).allow_crash();
     let second = ClientPlan::with_session(2, vec![acquire(3)]).allow_crash();
     let third = ClientPlan::with_session(2, vec![acquire(2)]).with_renewals(size.pick(0, 1)).allow_close();
-    Scenario::new("dying sessions", 3, vec![first, second, third]).must_cover(&[
-        SessionExpiredWithWaiter,
-        CrashedClientLeaseExpired,
-        SessionClosed,
-        GrantAfterWait,
-    ])
+    let points = [SessionExpiredWithWaiter, CrashedClientLeaseExpired, SessionClosed, GrantAfterWait];
+    Scenario::new("dying sessions", 3, vec![first, second, third]).must_cover(&points)
 }
 
 /// Two readers and a writer.
 #[must_use]
 pub fn readers_and_writer(size: ScenarioSize) -> Scenario {
     let reader = |releases| {
-        let acquire = AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 2, 2);
+        let acquire = dedicated(LOCK_A, SHARED, 2, 2);
         if releases { acquire.allow_release() } else { acquire.attempts_max(2) }
     };
-    let writer = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 2).allow_cancel().allow_release();
-    let clients = [reader(true), reader(false), writer].map(|acquire| ClientPlan::without_session(vec![acquire]));
-    Scenario::new("readers and writer", size.pick(3, 5), clients.into()).must_cover(&[
-        MultipleGrantsInOneEntry,
-        GrantAfterWait,
-        CancelLeftQueue,
-        LeaseExpired,
-    ])
+    let writer = dedicated(LOCK_A, EXCLUSIVE, 1, 2).allow_cancel().allow_release();
+    let clients = [reader(true), reader(false), writer].map(client);
+    let points = [MultipleGrantsInOneEntry, GrantAfterWait, CancelLeftQueue, LeaseExpired];
+    Scenario::new("readers and writer", size.pick(3, 5), clients.into()).must_cover(&points)
 }
 
 /// A semaphore with two permits. Clients request one permit, both permits, or a conflicting limit.
 #[must_use]
 pub fn two_permit_semaphore(size: ScenarioSize) -> Scenario {
-    let other = leasehold_state_machine::Mode::Permits { permits: 1, limit: 3 };
-    let one = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, permits(1))], 2, 2).allow_release(),
-    ])
-    .with_renewals(1);
-    let both = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, permits(2))], 1, 2).allow_cancel(),
-    ]);
-    let follow_up = AcquirePlan::with_dedicated_lease(&[(LOCK_A, permits(1))], 1, 1).allow_release();
-    let conflicting = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, other)], 1, 0).attempts_max(size.pick(1, 2)),
-        follow_up,
-    ]);
-    Scenario::new("permits", size.pick(3, 4), vec![one, both, conflicting]).must_cover(&[
-        LimitConflict,
-        MultipleGrantsInOneEntry,
-        GrantAfterWait,
-        WaitTimedOut,
-    ])
+    let other = Mode::Permits { permits: 1, limit: 3 };
+    let one = client(dedicated(LOCK_A, permits(1), 2, 2).allow_release()).with_renewals(1);
+    let both = client(dedicated(LOCK_A, permits(2), 1, 2).allow_cancel());
+    let follow_up = dedicated(LOCK_A, permits(1), 1, 1).allow_release();
+    let conflicting = dedicated(LOCK_A, other, 1, 0).attempts_max(size.pick(1, 2));
+    let conflicting = ClientPlan::without_session(vec![conflicting, follow_up]);
+    let points = [LimitConflict, MultipleGrantsInOneEntry, GrantAfterWait, WaitTimedOut];
+    Scenario::new("permits", size.pick(3, 4), vec![one, both, conflicting]).must_cover(&points)
 }
 
 /// Multi-lock requests in mixed modes, competing with requests for the individual locks.
 #[must_use]
 pub fn multi_lock_requests(size: ScenarioSize) -> Scenario {
-    let both = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 2, 2)
-        .allow_release()
-        .allow_cancel();
-    let first = ClientPlan::without_session(vec![both]);
+    let both = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 2, 2);
+    let first = client(both.allow_release().allow_cancel());
     let second = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_B, EXCLUSIVE)], 1, 1),
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 1).only_while_holding(),
+        dedicated(LOCK_B, EXCLUSIVE, 1, 1),
+        dedicated(LOCK_A, SHARED, 1, 1).only_while_holding(),
     ]);
-    let third =
-        AcquirePlan::with_dedicated_lease(&[(LOCK_B, SHARED), (LOCK_A, SHARED)], 2, size.pick(0, 2)).allow_release();
-    let third = ClientPlan::without_session(vec![third]);
-    Scenario::new("several locks", size.pick(3, 4), vec![first, second, third]).must_cover(&[
-        ImmediateGrant,
-        GrantAfterWait,
-        CancelLeftQueue,
-        CancelReleasedGrant,
-        Released,
-        WaitTimedOut,
-    ])
+    let third = AcquirePlan::with_dedicated_lease(&[(LOCK_B, SHARED), (LOCK_A, SHARED)], 2, size.pick(0, 2));
+    let third = client(third.allow_release());
+    let points = [ImmediateGrant, GrantAfterWait, CancelLeftQueue, CancelReleasedGrant, Released, WaitTimedOut];
+    Scenario::new("several locks", size.pick(3, 4), vec![first, second, third]).must_cover(&points)
 }
 
 /// Two shared holders both try to upgrade while a third request waits.
@@ -258,19 +231,13 @@ pub fn multi_lock_requests(size: ScenarioSize) -> Scenario {
 pub fn upgrades(size: ScenarioSize) -> Scenario {
     let upgrader = |wait, attempts| {
         let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, wait).attempts_max(attempts).allow_cancel();
-        ClientPlan::with_session(3, vec![AcquirePlan::in_session(&[(LOCK_A, SHARED)], 0).allow_release(), upgrade])
+        ClientPlan::with_session(3, vec![in_session(LOCK_A, SHARED, 0).allow_release(), upgrade])
     };
-    let writer = AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 2);
+    let writer = in_session(LOCK_A, EXCLUSIVE, 2);
     let third = ClientPlan::with_session(2, vec![writer]);
     let first = upgrader(2, size.pick(1, 2)).allow_crash();
-    Scenario::new("upgrades", size.pick(3, 4), vec![first, upgrader(2, 1), third]).must_cover(&[
-        Upgraded,
-        SecondUpgradeRejected,
-        CancelLeftQueue,
-        CancelKeptConversion,
-        GrantAfterWait,
-        Released,
-    ])
+    let points = [Upgraded, SecondUpgradeRejected, CancelLeftQueue, CancelKeptConversion, GrantAfterWait, Released];
+    Scenario::new("upgrades", size.pick(3, 4), vec![first, upgrader(2, 1), third]).must_cover(&points)
 }
 
 /// A holder converts from exclusive to shared and back, competing with a reader.
@@ -278,10 +245,9 @@ pub fn upgrades(size: ScenarioSize) -> Scenario {
 pub fn downgrades(size: ScenarioSize) -> Scenario {
     let downgrade = AcquirePlan::convert(LOCK_A, SHARED, 0).attempts_max(2);
     let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).allow_cancel();
-    let first = vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 1).allow_release(), downgrade, upgrade];
+    let first = vec![in_session(LOCK_A, EXCLUSIVE, 1).allow_release(), downgrade, upgrade];
     let first = ClientPlan::with_session(3, first).allow_close();
-    let reader = ClientPlan::with_session(2, vec![AcquirePlan::in_session(&[(LOCK_A, SHARED)], 2).allow_release()])
-        .with_renewals(1);
+    let reader = ClientPlan::with_session(2, vec![in_session(LOCK_A, SHARED, 2).allow_release()]).with_renewals(1);
     Scenario::new("downgrades", size.pick(3, 4), vec![first, reader]).must_cover(&[
         Downgraded,
         Upgraded,
@@ -297,14 +263,10 @@ pub fn downgrades(size: ScenarioSize) -> Scenario {
 #[must_use]
 pub fn dedicated_lease_conversions(size: ScenarioSize) -> Scenario {
     let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).attempts_max(2).allow_abort();
-    let first = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 2, 0).allow_release(),
-        upgrade,
-    ])
-    .with_renewals(1);
-    let second =
-        ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 1).allow_release()]);
-    let third = ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 1)]);
+    let shared = dedicated(LOCK_A, SHARED, 2, 0).allow_release();
+    let first = ClientPlan::without_session(vec![shared, upgrade]).with_renewals(1);
+    let second = client(dedicated(LOCK_A, SHARED, 1, 1).allow_release());
+    let third = client(dedicated(LOCK_A, EXCLUSIVE, 1, 1));
     let clients = size.pick(vec![first.clone(), second.clone()], vec![first, second, third]);
     Scenario::new("own converts", size.pick(3, 3), clients).must_cover(&[
         Upgraded,
@@ -322,22 +284,12 @@ pub fn dedicated_lease_conversions(size: ScenarioSize) -> Scenario {
 #[must_use]
 pub fn deadlocks(size: ScenarioSize) -> Scenario {
     let nested_acquire = |lock, mode| {
-        AcquirePlan::in_session(&[(lock, mode)], 2)
-            .only_while_holding()
-            .attempts_max(size.pick(1, 2))
-            .allow_cancel()
-            .allow_release()
+        in_session(lock, mode, 2).only_while_holding().attempts_max(size.pick(1, 2)).allow_cancel().allow_release()
     };
-    let first =
-        vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 1).allow_release(), nested_acquire(LOCK_B, SHARED)];
-    let second =
-        vec![AcquirePlan::in_session(&[(LOCK_B, SHARED)], 1).allow_release(), nested_acquire(LOCK_A, EXCLUSIVE)];
-    let third = vec![AcquirePlan::in_session(&[(LOCK_B, EXCLUSIVE)], 2)];
-    let clients = vec![
-        ClientPlan::with_actors(3, vec![("x", first)]),
-        ClientPlan::with_actors(3, vec![("y", second)]),
-        ClientPlan::with_actors(2, vec![("z", third)]),
-    ];
+    let first = vec![in_session(LOCK_A, EXCLUSIVE, 1).allow_release(), nested_acquire(LOCK_B, SHARED)];
+    let second = vec![in_session(LOCK_B, SHARED, 1).allow_release(), nested_acquire(LOCK_A, EXCLUSIVE)];
+    let third = vec![in_session(LOCK_B, EXCLUSIVE, 2)];
+    let clients = three_actors(first, second, third);
     Scenario::new("deadlocks", size.pick(1, 2), clients).must_cover(&[ThreeWayDeadlock, GrantAfterWait, Released])
 }
 
@@ -345,36 +297,25 @@ pub fn deadlocks(size: ScenarioSize) -> Scenario {
 #[must_use]
 pub fn upgrade_cycles(size: ScenarioSize) -> Scenario {
     let first = vec![
-        AcquirePlan::in_session(&[(LOCK_A, SHARED)], 0).allow_release(),
-        AcquirePlan::in_session(&[(LOCK_B, EXCLUSIVE)], 1).only_while_holding().allow_release(),
+        in_session(LOCK_A, SHARED, 0).allow_release(),
+        in_session(LOCK_B, EXCLUSIVE, 1).only_while_holding().allow_release(),
         AcquirePlan::convert(LOCK_A, EXCLUSIVE, 2).attempts_max(size.pick(1, 2)).allow_cancel(),
     ];
     let second = vec![
-        AcquirePlan::in_session(&[(LOCK_A, SHARED)], 1).allow_release(),
-        AcquirePlan::in_session(&[(LOCK_B, SHARED)], 2)
-            .only_while_holding()
-            .attempts_max(size.pick(1, 2))
-            .allow_cancel(),
+        in_session(LOCK_A, SHARED, 1).allow_release(),
+        in_session(LOCK_B, SHARED, 2).only_while_holding().attempts_max(size.pick(1, 2)).allow_cancel(),
     ];
-    let third = vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 2)];
-    let clients = vec![
-        ClientPlan::with_actors(3, vec![("x", first)]),
-        ClientPlan::with_actors(3, vec![("y", second)]),
-        ClientPlan::with_actors(2, vec![("z", third)]),
-    ];
-    Scenario::new("upgrade cycles", size.pick(1, 2), clients).must_cover(&[
-        Deadlock,
-        Upgraded,
-        UpgradedAfterWait,
-        GrantAfterWait,
-    ])
+    let third = vec![in_session(LOCK_A, EXCLUSIVE, 2)];
+    let clients = three_actors(first, second, third);
+    let points = [Deadlock, Upgraded, UpgradedAfterWait, GrantAfterWait];
+    Scenario::new("upgrade cycles", size.pick(1, 2), clients).must_cover(&points)
 }
 
 /// Two tasks in one session and one in another. The tasks can wait for each other both with and without a deadlock.
 #[must_use]
 pub fn actors_in_one_session(size: ScenarioSize) -> Scenario {
-    let outer_acquire = |lock| AcquirePlan::in_session(&[(lock, EXCLUSIVE)], 2).allow_release();
-    let nested_acquire = |lock| AcquirePlan::in_session(&[(lock, EXCLUSIVE)], 2).only_while_holding().allow_release();
+    let outer_acquire = |lock| in_session(lock, EXCLUSIVE, 2).allow_release();
+    let nested_acquire = |lock| in_session(lock, EXCLUSIVE, 2).only_while_holding().allow_release();
     let both = vec![
         ("x", vec![outer_acquire(LOCK_A), nested_acquire(LOCK_B)]),
         ("y", vec![outer_acquire(LOCK_B), nested_acquire(LOCK_A)]),
@@ -387,24 +328,11 @@ pub fn actors_in_one_session(size: ScenarioSize) -> Scenario {
 /// A lock delay after an expiry.
 #[must_use]
 pub fn lock_delays(size: ScenarioSize) -> Scenario {
-    let first = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 0).with_lock_delay(2).allow_release(),
-    ])
-    .allow_crash();
-    let second = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 3)
-            .with_lock_delay(1)
-            .attempts_max(size.pick(1, 2)),
-    ]);
-    let third = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 0).with_lock_delay(1),
-    ]);
-    Scenario::new("lock-delays", size.pick(5, 6), vec![first, second, third]).must_cover(&[
-        BlockedByLockDelay,
-        LeaseExpired,
-        GrantAfterWait,
-        Released,
-    ])
+    let first = client(dedicated(LOCK_A, EXCLUSIVE, 1, 0).with_lock_delay(2).allow_release()).allow_crash();
+    let second = client(dedicated(LOCK_A, EXCLUSIVE, 1, 3).with_lock_delay(1).attempts_max(size.pick(1, 2)));
+    let third = client(dedicated(LOCK_A, SHARED, 1, 0).with_lock_delay(1));
+    let points = [BlockedByLockDelay, LeaseExpired, GrantAfterWait, Released];
+    Scenario::new("lock-delays", size.pick(5, 6), vec![first, second, third]).must_cover(&points)
 }
 
 /// Force-releases with lock delays that outlast the leases. A lock must not get a new holder while the previous one may
@@ -412,97 +340,60 @@ pub fn lock_delays(size: ScenarioSize) -> Scenario {
 #[must_use]
 pub fn force_releases(size: ScenarioSize) -> Scenario {
     let first = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 1, 0).with_lock_delay(2);
-    let first = ClientPlan::without_session(vec![first]).with_renewals(1);
-    let second = AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 1).with_lock_delay(2).attempts_max(size.pick(1, 2));
+    let first = client(first).with_renewals(1);
+    let second = in_session(LOCK_A, EXCLUSIVE, 1).with_lock_delay(2).attempts_max(size.pick(1, 2));
     let second = ClientPlan::with_session(2, vec![second]).with_renewals(1);
-    let third = AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 0).with_lock_delay(1);
-    let third = ClientPlan::without_session(vec![third]).allow_force_release(LOCK_A);
+    let third = dedicated(LOCK_A, SHARED, 1, 0).with_lock_delay(1);
+    let third = client(third).allow_force_release(LOCK_A);
     let clients = size.pick(vec![second.clone(), third.clone()], vec![first, second, third]);
-    Scenario::new("force", 4, clients).must_cover(&[
-        ForceReleased,
-        ForceReleasedTooLate,
-        RenewalReportsForceRelease,
-        BlockedByLockDelay,
-        GrantAfterWait,
-    ])
+    let points = [ForceReleased, ForceReleasedTooLate, RenewalReportsForceRelease, BlockedByLockDelay, GrantAfterWait];
+    Scenario::new("force", 4, clients).must_cover(&points)
 }
 
 /// A queue that is limited to one waiter.
 #[must_use]
 pub fn full_queue(size: ScenarioSize) -> Scenario {
-    let acquire = |wait| AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, wait).attempts_max(2);
-    let first = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 0).allow_release(),
-    ]);
-    let clients = vec![
-        first,
-        ClientPlan::without_session(vec![acquire(1).allow_cancel()]),
-        ClientPlan::without_session(vec![acquire(2)]),
-    ];
-    Scenario::new("full queue", size.pick(3, 5), clients)
-        .with_queue_limit(1)
-        .must_cover(&[LimitReached, GrantAfterWait])
+    let acquire = |wait| dedicated(LOCK_A, EXCLUSIVE, 1, wait).attempts_max(2);
+    let first = client(dedicated(LOCK_A, EXCLUSIVE, 2, 0).allow_release());
+    let clients = vec![first, client(acquire(1).allow_cancel()), client(acquire(2))];
+    let points = [LimitReached, GrantAfterWait];
+    Scenario::new("full queue", size.pick(3, 5), clients).with_queue_limit(1).must_cover(&points)
 }
 
 /// Each entry can expire only one item.
 #[must_use]
 pub fn deferred_expiry(size: ScenarioSize) -> Scenario {
-    let first = ClientPlan::with_session(1, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 0).allow_release()]);
-    let second = ClientPlan::with_session(2, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 2).allow_cancel()])
-        .with_renewals(1);
-    let third = ClientPlan::without_session(vec![
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 1).attempts_max(size.pick(1, 2)),
-    ]);
-    Scenario::new("late expiry", size.pick(3, 4), vec![first, second, third]).with_expiry_limit(1).must_cover(&[
-        ExpiryDeferred,
-        GrantAfterWait,
-        WaitTimedOut,
-        SessionExpiredWithWaiter,
-    ])
+    let first = ClientPlan::with_session(1, vec![in_session(LOCK_A, EXCLUSIVE, 0).allow_release()]);
+    let second = ClientPlan::with_session(2, vec![in_session(LOCK_A, EXCLUSIVE, 2).allow_cancel()]).with_renewals(1);
+    let third = client(dedicated(LOCK_A, EXCLUSIVE, 1, 1).attempts_max(size.pick(1, 2)));
+    let points = [ExpiryDeferred, GrantAfterWait, WaitTimedOut, SessionExpiredWithWaiter];
+    Scenario::new("late expiry", size.pick(3, 4), vec![first, second, third]).with_expiry_limit(1).must_cover(&points)
 }
 
 /// Clients send low-water marks, so tombstones are removed early.
 #[must_use]
 pub fn low_water_marks(size: ScenarioSize) -> Scenario {
     let acquires = |wait, attempts| {
-        let acquire = |attempts| {
-            AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, wait)
-                .attempts_max(attempts)
-                .allow_cancel()
-                .allow_release()
-        };
-        vec![acquire(attempts), acquire(1)]
+        let acquire = dedicated(LOCK_A, EXCLUSIVE, 1, wait).allow_cancel().allow_release();
+        vec![acquire.clone().attempts_max(attempts), acquire.attempts_max(1)]
     };
-    let clients =
-        vec![ClientPlan::without_session(acquires(0, 2)), ClientPlan::without_session(acquires(1, size.pick(1, 2)))];
-    Scenario::new("marks", size.pick(1, 3), clients).with_low_water_marks().must_cover(&[
-        AttemptBelowLowWaterMark,
-        GrantReturnedToResend,
-        CancelReleasedGrant,
-        Released,
-    ])
+    let clients = [acquires(0, 2), acquires(1, size.pick(1, 2))].map(ClientPlan::without_session).into();
+    let points = [AttemptBelowLowWaterMark, GrantReturnedToResend, CancelReleasedGrant, Released];
+    Scenario::new("marks", size.pick(1, 3), clients).with_low_water_marks().must_cover(&points)
 }
 
 /// Request records expire while duplicates of the requests are still in flight.
 #[must_use]
 pub fn request_id_expiry(size: ScenarioSize) -> Scenario {
-    let acquire = |wait| {
-        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, wait)
-            .attempts_max(size.pick(1, 2))
-            .allow_cancel()
-            .allow_release()
-    };
-    let clients = vec![ClientPlan::without_session(vec![acquire(0)]), ClientPlan::without_session(vec![acquire(1)])];
+    let acquire =
+        |wait| dedicated(LOCK_A, EXCLUSIVE, 1, wait).attempts_max(size.pick(1, 2)).allow_cancel().allow_release();
+    let clients = vec![client(acquire(0)), client(acquire(1))];
     let scenario = Scenario::new("forgetting", 5, clients).with_request_id_expiry();
     scenario.must_cover(&[AttemptTooLate, AttemptAlreadyEnded, CancelNotFound])
 }
 
 /// Returns the union of the scenarios' required coverage points.
 #[must_use]
-pub fn required_coverage(scenarios: &[Scenario]) -> Vec<CoveragePoint> {
-    let mut all: Vec<CoveragePoint> =
-        scenarios.iter().flat_map(|scenario| scenario.required_coverage.iter().copied()).collect();
-    all.sort_unstable();
-    all.dedup();
-    all
+pub fn required_coverage(scenarios: &[Scenario]) -> BTreeSet<CoveragePoint> {
+    scenarios.iter().flat_map(|scenario| scenario.required_coverage.iter().copied()).collect()
 }

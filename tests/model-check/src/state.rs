@@ -1,7 +1,6 @@
 //! A state of the model.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::client::{AcquirePhase, CallId, Client, SessionState, Task};
@@ -12,7 +11,7 @@ use super::run::CheckRun;
 use super::scenario::{LOCK_NAMES, Scenario};
 
 /// The state machine, the clients and the network.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Hash)]
 pub(super) struct State {
     pub(super) machine_state: Arc<MachineState>,
     /// Current log time, in steps.
@@ -59,6 +58,7 @@ pub(super) struct RequestHistory {
 impl State {
     pub(super) fn initial(run: &CheckRun) -> Self {
         let scenario = &run.scenario;
+        let task = Task { acquire_index: 0, counter: 0, phase: AcquirePhase::Ready, held_grants: Vec::new() };
         let clients = scenario.clients.iter().map(|plan| Client {
             crashed: false,
             session: match plan.session {
@@ -68,10 +68,7 @@ impl State {
                 }
                 Some(_) => SessionState::Unopened,
             },
-            tasks: vec![
-                Task { acquire_index: 0, counter: 0, phase: AcquirePhase::Ready, held_grants: Vec::new() };
-                plan.tasks.len()
-            ],
+            tasks: vec![task.clone(); plan.tasks.len()],
             renewals_sent: 0,
             has_force_released: false,
             known_force_releases: BTreeMap::new(),
@@ -99,6 +96,10 @@ impl State {
         (last_step >= self.now).then_some(last_step)
     }
 
+    pub(super) fn client(&self, client: u8) -> &Client {
+        &self.clients[usize::from(client)]
+    }
+
     pub(super) fn client_mut(&mut self, client: u8) -> &mut Client {
         Arc::make_mut(&mut self.clients[usize::from(client)])
     }
@@ -124,30 +125,9 @@ impl State {
     }
 
     /// Records a violation, unless there already is one.
-    pub(super) fn record_violation(&mut self, invariant: Invariant, describe: impl FnOnce() -> String) {
+    pub(super) fn record_violation(&mut self, invariant: Invariant, message: String) {
         if self.violation.is_none() {
-            self.violation = Some(Violation { invariant, message: describe() });
+            self.violation = Some(Violation { invariant, message });
         }
-    }
-}
-
-impl PartialEq for State {
-    fn eq(&self, other: &Self) -> bool {
-        self.now == other.now
-            && self.machine_state == other.machine_state
-            && self.clients == other.clients
-            && self.sent_messages == other.sent_messages
-            && self.ghost == other.ghost
-            && self.violation == other.violation
-    }
-}
-
-impl Hash for State {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.machine_state.hash(hasher);
-        self.clients.hash(hasher);
-        self.sent_messages.hash(hasher);
-        self.ghost.hash(hasher);
-        self.violation.hash(hasher);
     }
 }

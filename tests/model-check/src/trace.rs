@@ -13,11 +13,10 @@ pub(super) fn format_trace(run: &CheckRun, actions: &[Action]) -> String {
     let mut text = String::new();
     for (number, action) in (1..).zip(actions) {
         let _ = writeln!(text, "  {number:>2}. [time {}] {action}", state.now);
+        let before = &state.machine_state;
         let applied = match action {
-            Action::Deliver { message, time_steps } => {
-                Some(state.machine_state.after_entry(run, Some(message), *time_steps))
-            }
-            Action::Tick { time_steps } => Some(state.machine_state.after_entry(run, None, *time_steps)),
+            Action::Deliver { message, time_steps } => Some(before.after_entry(run, Some(message), *time_steps)),
+            Action::Tick { time_steps } => Some(before.after_entry(run, None, *time_steps)),
             _ => None,
         };
         if let Some(Ok((_, effects))) = applied.as_deref() {

@@ -28,8 +28,7 @@ pub(super) fn apply_action(run: &CheckRun, before: &State, action: &Action) -> O
 fn apply_client_action(scenario: &Scenario, state: &mut State, action: &Action) {
     match *action {
         Action::OpenSession { client } => {
-            let sent_at = state.now;
-            state.client_mut(client).session = SessionState::Opening { sent_at };
+            state.client_mut(client).session = SessionState::Opening { sent_at: state.now };
             send(scenario, state, MessageKind::OpenSession { client });
         }
         Action::CloseLease { client, lease } => {
@@ -44,8 +43,7 @@ fn apply_client_action(scenario: &Scenario, state: &mut State, action: &Action) 
         Action::Acquire { client, task } => start_acquire(scenario, state, client, task),
         Action::Retry { client, task, after_abort } => send_next_attempt(scenario, state, client, task, after_abort),
         Action::Cancel { client, task } => {
-            let target = task_mut(state, client, task);
-            let counter = target.counter;
+            let counter = task_mut(state, client, task).counter;
             let attempt = last_sent_call(&state.sent_messages, (client, counter)).attempt;
             task_mut(state, client, task).phase = AcquirePhase::Cancelling { attempt };
             send(scenario, state, MessageKind::Cancel { client, task, counter, attempt });
@@ -61,9 +59,9 @@ fn apply_client_action(scenario: &Scenario, state: &mut State, action: &Action) 
         Action::ReceiveResponse { client, task, call } => receive_response(scenario, state, client, task, call),
         Action::Release { client, task, ref tokens } => {
             let target = task_mut(state, client, task);
-            let locks = target.held_grants.iter().filter(|held_grant| tokens.contains(&held_grant.token));
-            let locks = locks.map(|held_grant| (held_grant.lock, held_grant.token)).collect();
-            target.held_grants.retain(|held_grant| !tokens.contains(&held_grant.token));
+            let locks = target.held_grants.iter().filter(|held| tokens.contains(&held.token));
+            let locks = locks.map(|held| (held.lock, held.token)).collect();
+            target.held_grants.retain(|held| !tokens.contains(&held.token));
             send(scenario, state, MessageKind::Release { client, locks });
         }
         Action::Renew { client, lease } => {
@@ -125,12 +123,9 @@ fn start_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8) {
     // A downgrade can take effect at any time after it is sent.
     if plan.lease == LeasePlan::Convert && scenario.seeded_bug != Some(SeededBug::AppliesDowngradeLate) {
         let (lock, mode) = plan.locks[0];
-        let is_downgrade = mode == SHARED;
-        task_state
-            .held_grants
-            .iter_mut()
-            .filter(|held_grant| is_downgrade && held_grant.lock == lock)
-            .for_each(|held_grant| held_grant.mode = mode);
+        for held in task_state.held_grants.iter_mut().filter(|held| mode == SHARED && held.lock == lock) {
+            held.mode = mode;
+        }
     }
     send_next_attempt(scenario, state, client, task, false);
 }
@@ -156,29 +151,20 @@ fn send_next_attempt(scenario: &Scenario, state: &mut State, client: u8, task: u
 fn send_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
     let task_state = task_mut(state, client, task);
     let (acquire_index, counter) = (task_state.acquire_index, task_state.counter);
-    let lock = scenario.acquire_plan(client, task, acquire_index).locks[0].0;
-    let converted_token =
-        task_state.held_grants.iter().find(|held_grant| held_grant.lock == lock).map(|held_grant| held_grant.token);
-    let converted_token =
-        converted_token.filter(|_| scenario.acquire_plan(client, task, acquire_index).lease == LeasePlan::Convert);
-    let lowest_unanswered =
-        if scenario.sends_low_water_mark { state.clients[usize::from(client)].lowest_unanswered() } else { 0 };
-    send(
-        scenario,
-        state,
-        MessageKind::Acquire { client, task, acquire_index, counter, call, lowest_unanswered, converted_token },
-    );
+    let plan = scenario.acquire_plan(client, task, acquire_index);
+    let held = task_state.held_grants.iter().find(|held| held.lock == plan.locks[0].0);
+    let converted_token = held.map(|held| held.token).filter(|_| plan.lease == LeasePlan::Convert);
+    let lowest_unanswered = if scenario.sends_low_water_mark { state.client(client).lowest_unanswered() } else { 0 };
+    let kind = MessageKind::Acquire { client, task, acquire_index, counter, call, lowest_unanswered, converted_token };
+    send(scenario, state, kind);
 }
 
 /// Delivers a response to a task. On a grant, the task aborts its other calls; otherwise it keeps waiting on them.
 fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
     let task_state = task_mut(state, client, task);
     let (counter, plan) = (task_state.counter, scenario.acquire_plan(client, task, task_state.acquire_index));
-    let Some(response) =
-        task_state.phase.calls().find(|pending| pending.id == call).and_then(|pending| pending.response.clone())
-    else {
-        return;
-    };
+    let open_call = task_state.phase.calls().find(|open| open.id == call);
+    let Some(response) = open_call.and_then(|open| open.response.clone()) else { return };
     let attempts = if plan.sends_per_attempt > 0 {
         last_sent_call(&state.sent_messages, (client, counter)).attempt
     } else {
@@ -196,18 +182,17 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
         Response::NotGranted { grant_lost } => {
             let converted = plan.locks[0].0;
             let is_grant_lost = grant_lost && plan.lease == LeasePlan::Convert;
-            task_state.held_grants.retain(|held_grant| !is_grant_lost || held_grant.lock != converted);
+            task_state.held_grants.retain(|held| !is_grant_lost || held.lock != converted);
             let history = state.request_history_mut((client, counter));
             history.rejected_attempt = history.rejected_attempt.max(u32::from(call.attempt));
         }
-        Response::Granted { lease, grants, local_deadline, forced_releases } => {
+        Response::Granted { lease, mut grants, local_deadline, forced_releases } => {
             let local_deadline = deadline_with_seeded_bug(scenario, plan, state.now, local_deadline);
             let live_tokens = state.live_tokens();
             let client_state = state.client_mut(client);
             let must_recheck = client_state.reconcile_force_releases(lease, forced_releases, &live_tokens)
                 && scenario.seeded_bug != Some(SeededBug::IgnoresForceRelease);
-            let grants: Vec<_> =
-                grants.into_iter().filter(|grant| !must_recheck || live_tokens.contains(&grant.2)).collect();
+            grants.retain(|grant| !must_recheck || live_tokens.contains(&grant.2));
             let has_session_ended = plan.lease == LeasePlan::Session && !client_state.has_session();
             let task_state = &mut client_state.tasks[usize::from(task)];
             match plan.lease {
@@ -223,16 +208,11 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
 }
 
 /// Returns the local deadline of a grant, as altered by the seeded bug, if any.
-fn deadline_with_seeded_bug(
-    scenario: &Scenario,
-    plan: &AcquirePlan,
-    now: u8,
-    local_deadline: Option<u8>,
-) -> Option<u8> {
-    let LeasePlan::Dedicated(ttl) = plan.lease else { return local_deadline };
+fn deadline_with_seeded_bug(scenario: &Scenario, plan: &AcquirePlan, now: u8, deadline: Option<u8>) -> Option<u8> {
+    let LeasePlan::Dedicated(ttl) = plan.lease else { return deadline };
     match scenario.seeded_bug {
-        Some(SeededBug::MeasuresLeaseFromResponse) if local_deadline.is_some() => Some(now + ttl),
-        Some(SeededBug::SkipsGrantConfirmation) if local_deadline.is_none() => Some(now + ttl),
-        _ => local_deadline,
+        Some(SeededBug::MeasuresLeaseFromResponse) if deadline.is_some() => Some(now + ttl),
+        Some(SeededBug::SkipsGrantConfirmation) if deadline.is_none() => Some(now + ttl),
+        _ => deadline,
     }
 }

@@ -57,7 +57,7 @@ fn large_scenarios_satisfy_all_invariants() {
 #[test]
 fn every_coverage_point_is_required_by_some_scenario() {
     let covered = scenarios::required_coverage(&scenarios::all(ScenarioSize::Small));
-    let missing: Vec<_> = CoveragePoint::ALL.iter().filter(|point| !covered.contains(point)).collect();
+    let missing: Vec<_> = CoveragePoint::ALL.iter().filter(|point| !covered.contains(*point)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
 
