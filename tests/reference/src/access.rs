@@ -4,17 +4,21 @@
 
 use leasehold_state_machine::{
     ACCESS_BYTES_MAX, ACCESS_NAME_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, Command, DenialReason,
-    FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, LogTime, LossReason, NAMESPACE_BYTES_MAX, Operation, Outcome,
-    Principal, RELEASES_MAX, Rejection, RequestId, Role, TokenHash,
+    FencingToken, LEVEL_ACCESS, LEVEL_GRANT_PRINCIPALS, LeaseId, LeaseRequest, LogTime, LossReason,
+    NAMESPACE_BYTES_MAX, Operation, Outcome, Principal, RELEASES_MAX, Rejection, RequestId, Role, TokenHash,
 };
 
 use crate::rows::RequestState;
 use crate::validate::is_invalid_text;
 use crate::{Model, invalid, limit_reached};
 
+/// The result of a permission check.
+type Authorization = Result<(), DenialReason>;
+
 /// The identity that sent a command or acquired a lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ClientIdentity {
+    #[default]
     Anonymous,
     Secret,
     /// A principal, by ID.
@@ -98,12 +102,7 @@ impl Model {
     }
 
     /// Checks that a principal currently has a role in a namespace.
-    pub fn check_permission(
-        &self,
-        principal: Option<&Principal>,
-        needed: Role,
-        namespace: &str,
-    ) -> Result<(), DenialReason> {
+    pub fn check_permission(&self, principal: Option<&Principal>, needed: Role, namespace: &str) -> Authorization {
         self.check_role(self.authenticate(principal)?, needed, namespace)
     }
 
@@ -129,15 +128,14 @@ impl Model {
     }
 
     /// Authenticates the sender of a command and checks its permissions.
-    pub(crate) fn authorize(&mut self, command: &Command) -> Result<(), DenialReason> {
+    pub(crate) fn authorize(&mut self, command: &Command) -> Authorization {
         let principal = command.principal.as_deref().map(Principal::from_text);
         if self.level >= LEVEL_ACCESS && principal == Some(None) {
             return Err(DenialReason::Unknown);
         }
         self.identity = self.authenticate(principal.flatten().as_ref())?;
-        self.required_permissions(&command.operation)
-            .into_iter()
-            .try_for_each(|permission| self.check_required_permission(&permission))
+        let permissions = self.required_permissions(&command.operation);
+        permissions.iter().try_for_each(|permission| self.check_required_permission(permission))
     }
 
     fn required_permissions(&self, operation: &Operation) -> Vec<Permission> {
@@ -186,27 +184,22 @@ impl Model {
         }
     }
 
-    fn check_required_permission(&self, permission: &Permission) -> Result<(), DenialReason> {
+    fn check_required_permission(&self, permission: &Permission) -> Authorization {
         match permission {
             Permission::Role(needed, namespace) => self.check_role(self.identity, *needed, namespace),
             Permission::ModifyLease(lease) | Permission::RenewOrRelease(lease) => {
                 let Some(lease_row) = self.tables.leases.get(lease) else { return Ok(()) };
-                self.check_owner(
-                    lease_row.acquired_by,
-                    &lease_row.namespace,
-                    matches!(permission, Permission::RenewOrRelease(_)),
-                )
+                let is_renew_or_release = matches!(permission, Permission::RenewOrRelease(_));
+                self.check_owner(lease_row.acquired_by, &lease_row.namespace, is_renew_or_release)
             }
             Permission::CancelRequest(request) => self.check_cancel(*request),
         }
     }
 
-    fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Result<(), DenialReason> {
+    fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Authorization {
         let principal_id = match identity {
-            ClientIdentity::Secret => return Ok(()),
-            ClientIdentity::Anonymous => {
-                return if self.access.token_required { Err(DenialReason::Unnamed) } else { Ok(()) };
-            }
+            ClientIdentity::Anonymous if self.access.token_required => return Err(DenialReason::Unnamed),
+            ClientIdentity::Anonymous | ClientIdentity::Secret => return Ok(()),
             ClientIdentity::Principal(principal_id) => principal_id,
         };
         let entry = self.access.find_by_id(principal_id).expect("it was found by its token");
@@ -219,12 +212,7 @@ impl Model {
     }
 
     /// Checks that the current client may modify something that `acquired_by` owns.
-    fn check_owner(
-        &self,
-        acquired_by: ClientIdentity,
-        namespace: &str,
-        is_renew_or_release: bool,
-    ) -> Result<(), DenialReason> {
+    fn check_owner(&self, acquired_by: ClientIdentity, namespace: &str, is_renew_or_release: bool) -> Authorization {
         if self.identity == acquired_by && (is_renew_or_release || self.identity != ClientIdentity::Anonymous) {
             return Ok(());
         }
@@ -236,7 +224,7 @@ impl Model {
     }
 
     /// Anonymous cancels are always allowed, because nodes send them without a principal.
-    fn check_cancel(&self, request: RequestId) -> Result<(), DenialReason> {
+    fn check_cancel(&self, request: RequestId) -> Authorization {
         let ClientIdentity::Principal(principal_id) = self.identity else { return Ok(()) };
         let state = self.tables.requests.get(&request).map(|record| &record.state);
         if let Some(RequestState::Waiting(waiter)) = state {
@@ -246,9 +234,8 @@ impl Model {
         if let Some(token) = self.tokens_of(request).first() {
             return self.check_required_permission(&Permission::RenewOrRelease(self.tables.grants[token].lease));
         }
-        let first_pattern =
-            self.access.find_by_id(principal_id).expect("it was found by its token").namespaces[0].clone();
-        self.check_role(self.identity, Role::Use, &first_pattern)
+        let entry = self.access.find_by_id(principal_id).expect("it was found by its token");
+        self.check_role(self.identity, Role::Use, &entry.namespaces[0])
     }
 
     /// Returns whether the current client may renew this lease.
@@ -260,10 +247,9 @@ impl Model {
     /// unused.
     pub(crate) fn acquiring_identity(&self) -> ClientIdentity {
         let is_access_enabled = self.access.token_required || !self.access.principals.is_empty();
-        if self.identity == ClientIdentity::Secret && !is_access_enabled {
-            ClientIdentity::Anonymous
-        } else {
-            self.identity
+        match self.identity {
+            ClientIdentity::Secret if !is_access_enabled => ClientIdentity::Anonymous,
+            identity => identity,
         }
     }
 
@@ -274,8 +260,7 @@ impl Model {
 
     /// Returns the principal name to record in grants.
     pub(crate) fn principal_name(&self) -> String {
-        let principal_id =
-            self.principal_id().filter(|_| self.level >= leasehold_state_machine::LEVEL_GRANT_PRINCIPALS);
+        let principal_id = self.principal_id().filter(|_| self.level >= LEVEL_GRANT_PRINCIPALS);
         principal_id.and_then(|id| self.access.find_by_id(id)).map(|entry| entry.name.clone()).unwrap_or_default()
     }
 
@@ -346,14 +331,12 @@ impl Model {
                 existing.tokens.contains(&token) && existing.role == role && existing.namespaces == namespaces;
             return (!repeated).then(|| invalid("name"));
         }
-        self.register_principal(AccessEntry {
-            name: name.to_owned(),
-            role,
-            namespaces: namespaces.to_vec(),
-            tokens: vec![token],
-            configured: false,
-            since: LogTime(self.now),
-        })
+        self.register_principal(self.new_entry(name, token, role, namespaces))
+    }
+
+    fn new_entry(&self, name: &str, token: TokenHash, role: Role, namespaces: &[String]) -> AccessEntry {
+        let (name, namespaces) = (name.to_owned(), namespaces.to_vec());
+        AccessEntry { name, role, namespaces, tokens: vec![token], configured: false, since: LogTime(self.now) }
     }
 
     fn register_principal(&mut self, entry: AccessEntry) -> Option<Outcome> {
@@ -385,16 +368,8 @@ impl Model {
         let existing_name =
             if self.access.find_by_name_mut(name).is_some() { Some(name.to_owned()) } else { token_owner };
         let Some(existing_name) = existing_name else {
-            return validate_entry(name, namespaces).or_else(|| {
-                self.register_principal(AccessEntry {
-                    name: name.to_owned(),
-                    role: Role::Use,
-                    namespaces: namespaces.to_vec(),
-                    tokens: vec![token],
-                    configured: true,
-                    since: LogTime(self.now),
-                })
-            });
+            let entry = AccessEntry { configured: true, ..self.new_entry(name, token, Role::Use, namespaces) };
+            return validate_entry(name, namespaces).or_else(|| self.register_principal(entry));
         };
         let entry = self.access.find_by_name_mut(&existing_name).expect("it is known");
         let missing: Vec<&String> =

@@ -41,7 +41,6 @@ impl Model {
         }
         let is_later_attempt = acquire.attempt > record.attempt;
         let attempt = record.attempt.max(acquire.attempt);
-        let retention_deadline = self.retention_deadline();
         match record.state {
             RequestState::Waiting(waiter_id) => self.rearm_wait(acquire, waiter_id, is_later_attempt),
             RequestState::Granted { .. } => {
@@ -57,7 +56,7 @@ impl Model {
                 self.acquire_new(acquire)
             }
             RequestState::Ended { ended, .. } => {
-                self.upsert_request(id, attempt, record.body, RequestState::Ended { ended, retention_deadline });
+                self.upsert_request(id, attempt, record.body, self.ended_state(ended));
                 self.update_low_water_mark(id.client, acquire.lowest_unanswered);
                 Outcome::Ended(ended)
             }
@@ -79,12 +78,8 @@ impl Model {
                 }
                 Wait::For { wait_ms } => {
                     self.tables.set_waiter_deadline(waiter_id, self.now + wait_ms);
-                    self.upsert_request(
-                        acquire.request,
-                        acquire.attempt,
-                        Some(self.request_body(acquire)),
-                        RequestState::Waiting(waiter_id),
-                    );
+                    let body = Some(self.request_body(acquire));
+                    self.upsert_request(acquire.request, acquire.attempt, body, RequestState::Waiting(waiter_id));
                     if !matches!(acquire.lease, LeaseRequest::Hold { .. }) {
                         self.emit_queued(acquire, waiter_id);
                     }
@@ -144,10 +139,8 @@ impl Model {
         if !is_grantable && acquire.wait == Wait::Try {
             return self.deny_try_lock(acquire);
         }
-        let rejection = self
-            .check_capacity_limits(&claim)
-            .or_else(|| if is_grantable { None } else { self.check_may_queue(&claim) });
-        if let Some(rejection) = rejection {
+        let queue_rejection = || if is_grantable { None } else { self.check_may_queue(&claim) };
+        if let Some(rejection) = self.check_capacity_limits(&claim).or_else(queue_rejection) {
             return self.record_rejection(acquire, rejection);
         }
         self.grant_or_enqueue(acquire, claim, is_grantable)
@@ -156,16 +149,15 @@ impl Model {
     /// Grants or queues a request that has passed all checks.
     fn grant_or_enqueue(&mut self, acquire: &Acquire, claim: Claim, is_grantable: bool) -> Outcome {
         let id = acquire.request;
-        let ahead = if claim.converted_token().is_some() { 0 } else { self.longest_queue_len(&claim) };
-        self.upsert_request(id, acquire.attempt, Some(self.request_body(acquire)), RequestState::Waiting(0));
-        self.update_low_water_mark(id.client, acquire.lowest_unanswered);
+        let is_upgrade = claim.converted_token().is_some();
+        let ahead = if is_upgrade { 0 } else { self.longest_queue_len(&claim) };
+        self.record_attempt(acquire, RequestState::Waiting(0));
         if is_grantable {
             self.grant_claim(&claim, None, self.acquiring_identity());
             return Outcome::Granted(self.grant_outcome(id));
         }
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try does not wait") };
         let deadline = self.now + wait_ms;
-        let is_upgrade = claim.converted_token().is_some();
         let waiter = Waiter { claim, queued_at: self.now, deadline, acquired_by: self.acquiring_identity() };
         let waiter_id = self.tables.add_waiter(waiter, is_upgrade);
         self.tables.set_request_state(id, RequestState::Waiting(waiter_id));
@@ -268,9 +260,9 @@ impl Model {
                 let lease = &self.tables.leases[&session];
                 let waiters = lease.waiters.iter().map(|waiter_id| &self.tables.waiters[waiter_id].claim);
                 // An upgrade's lock is already counted with the grant that it converts.
-                let queued_counts =
-                    waiters.filter(|claim| claim.converted_token().is_none()).map(|claim| claim.locks.len());
-                let locks = lease.grants.len() + queued_counts.sum::<usize>() + claim.locks.len();
+                let waiters = waiters.filter(|claim| claim.converted_token().is_none());
+                let queued: usize = waiters.map(|claim| claim.locks.len()).sum();
+                let locks = lease.grants.len() + queued + claim.locks.len();
                 let max = u64::from(limits.locks_per_lease_max);
                 if locks as u64 > max {
                     return Some(limit_reached("locks_per_lease_max", max));
@@ -295,6 +287,11 @@ impl Model {
         self.find_deadlock(claim).map(Outcome::Deadlock)
     }
 
+    fn record_attempt(&mut self, acquire: &Acquire, state: RequestState) {
+        self.upsert_request(acquire.request, acquire.attempt, Some(self.request_body(acquire)), state);
+        self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+    }
+
     /// Records the rejection, so that this attempt and earlier ones stay rejected.
     fn record_rejection(&mut self, acquire: &Acquire, rejection: Outcome) -> Outcome {
         let mut recorded = rejection.clone();
@@ -303,15 +300,12 @@ impl Model {
             deadlock.more += omitted as u32;
         }
         let state = RequestState::Rejected { outcome: recorded, retention_deadline: self.retention_deadline() };
-        self.upsert_request(acquire.request, acquire.attempt, Some(self.request_body(acquire)), state);
-        self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+        self.record_attempt(acquire, state);
         rejection
     }
 
     pub(crate) fn deny_try_lock(&mut self, acquire: &Acquire) -> Outcome {
-        let state = RequestState::Held { retention_deadline: self.retention_deadline() };
-        self.upsert_request(acquire.request, acquire.attempt, Some(self.request_body(acquire)), state);
-        self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+        self.record_attempt(acquire, RequestState::Held { retention_deadline: self.retention_deadline() });
         Outcome::Held(self.held_outcome(acquire))
     }
 
@@ -341,14 +335,8 @@ impl Model {
 
     fn emit_queued(&mut self, acquire: &Acquire, waiter_id: u64) {
         let claim = self.tables.waiters[&waiter_id].claim.clone();
-        let lease = claim.lease();
-        let kind = EventKind::Queued {
-            request: claim.request,
-            attempt: acquire.attempt,
-            locks: claim.locks,
-            owner: claim.owner.into(),
-            lease,
-        };
+        let (request, attempt, lease) = (claim.request, acquire.attempt, claim.lease());
+        let kind = EventKind::Queued { request, attempt, locks: claim.locks, owner: claim.owner.into(), lease };
         self.emit(&claim.namespace, kind);
     }
 }

@@ -24,11 +24,7 @@ impl Model {
                 if let Some(rejection) = self.check_request_capacity(id) {
                     return rejection;
                 }
-                let state = RequestState::Ended {
-                    ended: cancelled_without_grant,
-                    retention_deadline: self.retention_deadline(),
-                };
-                self.upsert_request(id, attempt, None, state);
+                self.upsert_request(id, attempt, None, self.ended_state(cancelled_without_grant));
             }
             self.update_low_water_mark(id.client, 0);
             return Outcome::Cancelled(CancelOutcome::NotFound);
@@ -49,10 +45,8 @@ impl Model {
                 for token in self.tokens_of(id) {
                     self.end_grant(token, LossReason::Cancelled, "");
                 }
-                (
-                    CancelOutcome::UndidGrant,
-                    EndedOutcome { token: Some(FencingToken(first_token)), ..cancelled_without_grant },
-                )
+                let token = Some(FencingToken(first_token));
+                (CancelOutcome::UndidGrant, EndedOutcome { token, ..cancelled_without_grant })
             }
             RequestState::Ended { ended, .. } if ended.token.is_some() => (CancelOutcome::NotFound, ended),
             RequestState::Ended { .. } | RequestState::Held { .. } | RequestState::Rejected { .. } => {
@@ -60,8 +54,7 @@ impl Model {
             }
         };
         if self.covering_low_water_mark(id).is_none() {
-            let state = RequestState::Ended { ended, retention_deadline: self.retention_deadline() };
-            self.upsert_request(id, attempt, record.body, state);
+            self.upsert_request(id, attempt, record.body, self.ended_state(ended));
         }
         Outcome::Cancelled(cancelled)
     }

@@ -33,13 +33,10 @@ impl Model {
         let start = self.actor_ref_of(claim)?;
         let graph = self.build_wait_graph(claim);
         let is_upgrade = claim.converted_token().is_some();
-        let shortest = find_shortest_cycle(&graph, &start, |edge| is_upgrade || edge.is_from_new_request)?;
+        let shortest = find_shortest_cycle(&graph, &start, is_upgrade)?;
+        let is_valid = |observed: &Deadlock| observed.more == 0 && is_valid_cycle(&graph, &start, observed, is_upgrade);
         match &self.observed_outcome {
-            Some(Outcome::Deadlock(observed))
-                if observed.more == 0 && is_valid_cycle(&graph, &start, observed, is_upgrade) =>
-            {
-                Some(observed.clone())
-            }
+            Some(Outcome::Deadlock(observed)) if is_valid(observed) => Some(observed.clone()),
             _ => Some(shortest),
         }
     }
@@ -48,12 +45,8 @@ impl Model {
     pub(crate) fn upgrade_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
         claim.converted_token()?;
         let key = claim.lock_keys().next()?;
-        let (_, other_upgrade) =
-            self.tables.queue(&key).find(|(_, waiter)| waiter.claim.converted_token().is_some())?;
-        Some(Deadlock {
-            cycle: vec![describe_step(claim, &key.1), describe_step(&other_upgrade.claim, &key.1)],
-            more: 0,
-        })
+        let (_, other) = self.tables.queue(&key).find(|(_, waiter)| waiter.claim.converted_token().is_some())?;
+        Some(Deadlock { cycle: vec![describe_step(claim, &key.1), describe_step(&other.claim, &key.1)], more: 0 })
     }
 
     /// Builds the graph with the new request at the back of its queues, or at the front if it is an upgrade.
@@ -117,16 +110,11 @@ fn describe_step(claim: &Claim, name: &str) -> DeadlockStep {
     }
 }
 
-/// Finds a shortest cycle through `start` by breadth-first search.
-fn find_shortest_cycle(
-    graph: &WaitGraph,
-    start: &ActorRef,
-    is_first_edge_allowed: impl Fn(&WaitEdge) -> bool,
-) -> Option<Deadlock> {
+/// Finds a shortest cycle through `start` by breadth-first search. Except for an upgrade, the first edge must be new.
+fn find_shortest_cycle(graph: &WaitGraph, start: &ActorRef, is_upgrade: bool) -> Option<Deadlock> {
     let edges = |node: &ActorRef| graph.get(node).into_iter().flatten();
-    let first = edges(start).filter(|edge| is_first_edge_allowed(edge));
-    let mut paths: VecDeque<(&WaitEdge, Vec<DeadlockStep>)> =
-        first.map(|edge| (edge, vec![edge.step.clone()])).collect();
+    let first = edges(start).filter(|edge| is_upgrade || edge.is_from_new_request);
+    let mut paths: VecDeque<_> = first.map(|edge| (edge, vec![edge.step.clone()])).collect();
     let mut visited: BTreeSet<&ActorRef> = BTreeSet::new();
     while let Some((last, path)) = paths.pop_front() {
         if last.to == *start {

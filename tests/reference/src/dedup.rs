@@ -1,8 +1,8 @@
 //! Request deduplication: a record for each request, and a low-water mark for each client instance.
 
 use leasehold_state_machine::{
-    Acquire, Attempt, Bounds, LEVEL_HOLD_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome, REQUEST_RETENTION_MS,
-    RequestId, Wait,
+    Acquire, Attempt, Bounds, EndedOutcome, LEVEL_HOLD_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome,
+    REQUEST_RETENTION_MS, RequestId, Wait,
 };
 
 use crate::rows::{LowWaterMark, RequestBody, RequestRecord, RequestState};
@@ -33,6 +33,10 @@ impl Model {
 
     pub(crate) fn retention_deadline(&self) -> u64 {
         self.now + REQUEST_RETENTION_MS
+    }
+
+    pub(crate) fn ended_state(&self, ended: EndedOutcome) -> RequestState {
+        RequestState::Ended { ended, retention_deadline: self.retention_deadline() }
     }
 
     /// Returns the instance's low-water mark if `id` is below it.
@@ -68,13 +72,10 @@ impl Model {
         }
         let before = existing.map_or(0, |mark| mark.lowest_unanswered);
         let lowest_unanswered = before.max(lowest_unanswered);
-        self.tables.set_low_water_mark(
-            client,
-            LowWaterMark { lowest_unanswered, retention_deadline: self.retention_deadline() },
-        );
+        let retention_deadline = self.retention_deadline();
+        self.tables.set_low_water_mark(client, LowWaterMark { lowest_unanswered, retention_deadline });
         let below = RequestId { client, counter: before }..RequestId { client, counter: lowest_unanswered };
-        let has_ended =
-            |record: &RequestRecord| !matches!(record.state, RequestState::Waiting(_) | RequestState::Granted { .. });
+        let has_ended = |record: &RequestRecord| record.state.retention_deadline().is_some();
         let candidates = self.tables.requests.range(below).take(self.bounds.pruned_requests_per_command_max);
         for id in candidates.filter(|(_, record)| has_ended(record)).map(|(id, _)| *id).collect::<Vec<_>>() {
             self.tables.remove_request(id);
@@ -84,11 +85,10 @@ impl Model {
     /// Rejects a new request ID if there is no capacity to record it.
     pub(crate) fn check_request_capacity(&self, id: RequestId) -> Option<Outcome> {
         let Bounds { instances_max, requests_max, .. } = self.bounds;
+        let marks = &self.tables.low_water_marks;
         if self.tables.requests.contains_key(&id) {
             None
-        } else if !self.tables.low_water_marks.contains_key(&id.client)
-            && self.tables.low_water_marks.len() >= instances_max
-        {
+        } else if !marks.contains_key(&id.client) && marks.len() >= instances_max {
             Some(limit_reached("instances_max", instances_max as u64))
         } else if self.tables.requests.len() >= requests_max {
             Some(limit_reached("requests_max", requests_max as u64))

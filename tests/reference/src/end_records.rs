@@ -62,19 +62,14 @@ pub(crate) struct LeaseEnds {
 
 impl LeaseEnds {
     pub(crate) fn record(&mut self, lease: LeaseId, reason: LossReason, max: usize) {
-        self.remove(lease);
         self.last_sequence += 1;
-        self.by_lease.insert(lease, (self.last_sequence, reason));
+        if let Some((replaced, _)) = self.by_lease.insert(lease, (self.last_sequence, reason)) {
+            self.by_sequence.remove(&replaced);
+        }
         self.by_sequence.insert(self.last_sequence, lease);
         while self.by_lease.len() > max {
-            let oldest = *self.by_sequence.values().next().expect("an end has an age");
-            self.remove(oldest);
-        }
-    }
-
-    pub(crate) fn remove(&mut self, lease: LeaseId) {
-        if let Some((sequence, _)) = self.by_lease.remove(&lease) {
-            self.by_sequence.remove(&sequence);
+            let (_, oldest) = self.by_sequence.pop_first().expect("an end has an age");
+            self.by_lease.remove(&oldest);
         }
     }
 

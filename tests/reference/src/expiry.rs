@@ -121,10 +121,8 @@ impl Model {
                     self.expire_grant_if_due(token);
                 }
             }
-            RequestState::Held { retention_deadline }
-            | RequestState::Rejected { retention_deadline, .. }
-            | RequestState::Ended { retention_deadline, .. } => {
-                if *retention_deadline < self.now {
+            RequestState::Held { .. } | RequestState::Rejected { .. } | RequestState::Ended { .. } => {
+                if record.state.retention_deadline().is_some_and(|deadline| deadline < self.now) {
                     self.tables.remove_request(id);
                 }
             }

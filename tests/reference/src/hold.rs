@@ -131,13 +131,9 @@ impl Model {
         let body = existing.and_then(|record| record.body);
         let was_requested = body.is_some() || self.level < LEVEL_HOLD_ORDER;
         self.record_hold_end(id, body, ended);
-        let ended_by_release = ended.reason == LossReason::Released;
-        let reason = (!ended_by_release).then_some(ended.reason);
-        Outcome::Released(vec![ReleaseOutcome {
-            released: ended_by_release && was_requested,
-            reason,
-            still_held: false,
-        }])
+        let is_released = ended.reason == LossReason::Released;
+        let reason = (!is_released).then_some(ended.reason);
+        Outcome::Released(vec![ReleaseOutcome { released: is_released && was_requested, reason, still_held: false }])
     }
 
     /// Records the end with the maximum attempt number, so that no later attempt can supersede it.

@@ -118,22 +118,21 @@ impl Model {
 
     /// Grants a request its locks. `wait_deadline` is set if the request was queued.
     pub(crate) fn grant_claim(&mut self, claim: &Claim, wait_deadline: Option<u64>, acquired_by: ClientIdentity) {
-        if let GrantLease::Convert { token, .. } = claim.grant_lease {
-            return self.convert(claim, token);
-        }
+        let now = self.now;
+        let new_lease = |ttl_ms| Lease { acquired_by, ..Lease::new(&claim.namespace, &claim.owner, ttl_ms, now) };
         let lease = match claim.grant_lease {
             GrantLease::Dedicated { ttl_ms } => {
-                self.create_dedicated_lease(claim, ttl_ms, wait_deadline.is_some(), acquired_by)
+                self.create_dedicated_lease(Lease { needs_confirmation: wait_deadline.is_some(), ..new_lease(ttl_ms) })
             }
             GrantLease::Hold { ttl_ms } => {
-                let lease = self.create_dedicated_lease(claim, ttl_ms, false, acquired_by);
-                self.tables.leases.get_mut(&lease).expect("it was made just now").is_hold = true;
+                let lease = self.create_dedicated_lease(Lease { is_hold: true, ..new_lease(ttl_ms) });
                 if let Some(until) = wait_deadline.filter(|_| self.level >= LEVEL_HOLD_ORDER) {
                     self.tables.set_lease_deadline(lease, until.min(self.now + ttl_ms));
                 }
                 lease
             }
-            GrantLease::Session(lease) | GrantLease::Convert { lease, .. } => lease,
+            GrantLease::Session(lease) => lease,
+            GrantLease::Convert { token, .. } => return self.convert(claim, token),
         };
         let first_token = self.next_token;
         for lock in &claim.locks {
@@ -159,34 +158,10 @@ impl Model {
         self.emit_granted(claim);
     }
 
-    fn create_dedicated_lease(
-        &mut self,
-        claim: &Claim,
-        ttl_ms: u64,
-        needs_confirmation: bool,
-        acquired_by: ClientIdentity,
-    ) -> LeaseId {
+    fn create_dedicated_lease(&mut self, lease: Lease) -> LeaseId {
         let id = LeaseId(self.next_lease.into());
         self.next_lease += 1;
-        self.tables.add_lease(
-            id,
-            Lease {
-                namespace: claim.namespace.clone(),
-                owner: claim.owner.clone(),
-                ttl_ms,
-                deadline: self.now + ttl_ms,
-                needs_confirmation,
-                renewal_count: 0,
-                created_at: self.now,
-                forced_releases: 0,
-                is_hold: false,
-                session: None,
-                grants: Default::default(),
-                waiters: Default::default(),
-                acquired_by,
-                principal_id: None,
-            },
-        );
+        self.tables.add_lease(id, lease);
         id
     }
 
@@ -196,14 +171,8 @@ impl Model {
         let token = self.next_token;
         self.next_token += 1;
         let old = self.tables.grants[&replaced].clone();
-        let new = Grant {
-            mode,
-            request: claim.request,
-            granted_at: self.now,
-            actor: claim.actor.clone(),
-            is_converted: true,
-            ..old.clone()
-        };
+        let (request, actor) = (claim.request, claim.actor.clone());
+        let new = Grant { mode, request, granted_at: self.now, actor, is_converted: true, ..old.clone() };
         // Add the new grant first, so that the lease is never empty.
         self.tables.add_grant(token, new);
         self.tables.remove_grant(replaced);
@@ -217,7 +186,7 @@ impl Model {
         };
         self.emit(&claim.namespace, kind);
         self.end_request_if_last_grant(&old, LossReason::Converted);
-        self.tables.set_request_state(claim.request, RequestState::Granted { first_token: token });
+        self.tables.set_request_state(request, RequestState::Granted { first_token: token });
         self.emit_granted(claim);
     }
 
@@ -239,13 +208,8 @@ impl Model {
             mode: grant.mode,
             token: FencingToken(token),
         });
-        let left_ms = if row.needs_confirmation { 0 } else { row.deadline.saturating_sub(self.now) };
-        GrantOutcome {
-            lease,
-            grants: locks.collect(),
-            left_ms,
-            confirm: row.needs_confirmation,
-            forced: row.forced_releases,
-        }
+        let confirm = row.needs_confirmation;
+        let left_ms = if confirm { 0 } else { row.deadline.saturating_sub(self.now) };
+        GrantOutcome { lease, grants: locks.collect(), left_ms, confirm, forced: row.forced_releases }
     }
 }

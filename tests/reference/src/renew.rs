@@ -15,12 +15,8 @@ impl Model {
         if seen.len() != renew.leases.len() {
             return invalid("seen");
         }
-        let mut stale = BTreeSet::new();
-        for (index, renewal) in renew.leases.iter().enumerate() {
-            if renewal.exact.is_some() && self.renewal_count(renewal.lease) != seen[index] {
-                stale.insert(index);
-            }
-        }
+        let is_stale = |entry: &RenewLease, seen| entry.exact.is_some() && self.renewal_count(entry.lease) != seen;
+        let stale = (0..seen.len()).filter(|&index| is_stale(&renew.leases[index], seen[index])).collect();
         self.renew(renew, &stale)
     }
 
@@ -29,8 +25,8 @@ impl Model {
         if renew.leases.len() > RENEWALS_MAX {
             return invalid("leases");
         }
-        if let Some(index) = renew.leases.iter().position(|renewal| renewal.exact.is_some() && renewal.ttl_ms.is_none())
-        {
+        let lacks_ttl = |renewal: &RenewLease| renewal.exact.is_some() && renewal.ttl_ms.is_none();
+        if let Some(index) = renew.leases.iter().position(lacks_ttl) {
             return invalid(format!("leases[{index}].ttl_ms"));
         }
         let mut renewed = Vec::new();
@@ -85,9 +81,8 @@ impl Model {
         lease.needs_confirmation = false;
         lease.renewal_count = if self.level >= LEVEL_RENEWAL_COUNTS { lease.renewal_count + 1 } else { 1 };
         let forced = lease.forced_releases;
-        let requested_deadline = self.now + lease.ttl_ms;
-        let deadline =
-            if renewal.exact.is_some() { requested_deadline } else { lease.deadline.max(requested_deadline) };
+        let requested = self.now + lease.ttl_ms;
+        let deadline = if renewal.exact.is_some() { requested } else { lease.deadline.max(requested) };
         self.tables.set_lease_deadline(renewal.lease, deadline);
         RenewOutcome::Alive { left_ms: deadline - self.now, forced }
     }

@@ -31,7 +31,7 @@ pub(crate) enum ExpiryItem {
     LockDelay(u64, LockKey),
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Lease {
     pub(crate) namespace: String,
     pub(crate) owner: String,
@@ -53,6 +53,13 @@ pub(crate) struct Lease {
     pub(crate) acquired_by: ClientIdentity,
     /// See [`RequestBody::principal_id`].
     pub(crate) principal_id: Option<u64>,
+}
+
+impl Lease {
+    pub(crate) fn new(namespace: &str, owner: &str, ttl_ms: u64, now: u64) -> Self {
+        let (namespace, owner) = (namespace.to_owned(), owner.to_owned());
+        Self { namespace, owner, ttl_ms, deadline: now + ttl_ms, created_at: now, ..Self::default() }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -106,19 +113,14 @@ pub(crate) struct Claim {
 /// The lease that a claim's grants will be attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GrantLease {
-    Dedicated {
-        ttl_ms: u64,
-    },
+    /// A new lease that ends with its last grant.
+    Dedicated { ttl_ms: u64 },
     /// A dedicated lease that ends as soon as any of its grants does.
-    Hold {
-        ttl_ms: u64,
-    },
+    Hold { ttl_ms: u64 },
+    /// A session that is already open.
     Session(LeaseId),
     /// The lease of the grant with this token.
-    Convert {
-        token: u64,
-        lease: LeaseId,
-    },
+    Convert { token: u64, lease: LeaseId },
 }
 
 impl Claim {
@@ -171,23 +173,16 @@ pub(crate) struct RequestBody {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum RequestState {
+    /// Queued, with this waiter ID.
     Waiting(u64),
-    Granted {
-        first_token: u64,
-    },
+    /// Holds locks. Its tokens are consecutive.
+    Granted { first_token: u64 },
     /// A try-lock that was denied because a lock was held.
-    Held {
-        retention_deadline: u64,
-    },
+    Held { retention_deadline: u64 },
     /// An attempt that was permanently rejected.
-    Rejected {
-        outcome: Outcome,
-        retention_deadline: u64,
-    },
-    Ended {
-        ended: EndedOutcome,
-        retention_deadline: u64,
-    },
+    Rejected { outcome: Outcome, retention_deadline: u64 },
+    /// The wait or all grants have ended, or a cancel was applied first.
+    Ended { ended: EndedOutcome, retention_deadline: u64 },
 }
 
 impl RequestState {

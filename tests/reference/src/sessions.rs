@@ -35,25 +35,13 @@ impl Model {
         if self.tables.leases.len() >= self.bounds.leases_max {
             return limit_reached("cluster_leases_max", self.bounds.leases_max as u64);
         }
-        self.tables.add_lease(
-            open.session,
-            Lease {
-                namespace: open.namespace.clone(),
-                owner: open.owner.clone(),
-                ttl_ms: open.ttl_ms,
-                deadline: self.now + open.ttl_ms,
-                needs_confirmation: false,
-                renewal_count: 0,
-                created_at: self.now,
-                forced_releases: 0,
-                is_hold: false,
-                session: Some(open.clone()),
-                grants: Default::default(),
-                waiters: Default::default(),
-                acquired_by: self.acquiring_identity(),
-                principal_id: self.principal_id(),
-            },
-        );
+        let lease = Lease {
+            session: Some(open.clone()),
+            acquired_by: self.acquiring_identity(),
+            principal_id: self.principal_id(),
+            ..Lease::new(&open.namespace, &open.owner, open.ttl_ms, self.now)
+        };
+        self.tables.add_lease(open.session, lease);
         self.emit(&open.namespace, EventKind::SessionOpened { lease: open.session, owner: open.owner.as_str().into() });
         Outcome::Opened(OpenSessionOutcome { left_ms: open.ttl_ms })
     }

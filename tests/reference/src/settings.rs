@@ -148,11 +148,8 @@ impl Model {
                     } else {
                         overrides.overridden.remove(&requested.limit);
                     }
-                    set_limit(
-                        &mut overrides.effective,
-                        requested.limit,
-                        requested.value.unwrap_or(requested.limit.get(&self.limits)),
-                    );
+                    let value = requested.value.unwrap_or(requested.limit.get(&self.limits));
+                    set_limit(&mut overrides.effective, requested.limit, value);
                 }
                 if let Some(rejection) = self.set_limit_overrides(namespace, overrides) {
                     return rejection;

@@ -1,8 +1,6 @@
 //! Ends grants, waits and leases.
 
-use leasehold_state_machine::{
-    EndedOutcome, EventKind, FencingToken, LeaseId, LossReason, REQUEST_RETENTION_MS, RequestId,
-};
+use leasehold_state_machine::{EndedOutcome, EventKind, FencingToken, LeaseId, LossReason, RequestId};
 
 use crate::Model;
 use crate::end_records::LossRecord;
@@ -49,18 +47,10 @@ impl Model {
     pub(crate) fn end_grant(&mut self, token: u64, reason: LossReason, note: &str) {
         let Some(grant) = self.tables.remove_grant(token) else { return };
         let (namespace, name) = grant.lock.clone();
-        self.emit(
-            &namespace,
-            EventKind::Lost {
-                name,
-                token: FencingToken(token),
-                mode: grant.mode,
-                lease: grant.lease,
-                owner: grant.owner.as_str().into(),
-                reason,
-                note: note.to_owned(),
-            },
-        );
+        let Grant { mode, lease, .. } = grant;
+        let owner = grant.owner.as_str().into();
+        let kind = EventKind::Lost { name, token: FencingToken(token), mode, lease, owner, reason, note: note.into() };
+        self.emit(&namespace, kind);
         let loss = LossRecord { token, reason, note: note.to_owned(), at: self.now };
         self.tables.losses.record(&grant.lock, loss, self.bounds.end_records_max);
         if grant.lock_delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
@@ -81,19 +71,14 @@ impl Model {
 
     pub(crate) fn end_request_if_last_grant(&mut self, grant: &Grant, reason: LossReason) {
         let request = grant.request;
-        let Some(RequestState::Granted { first_token }) =
-            self.tables.requests.get(&request).map(|record| record.state.clone())
-        else {
-            return;
-        };
+        let Some(first_token) = self.first_token_of(request) else { return };
         if self.tokens_of(request).is_empty() {
             self.record_request_end(request, EndedOutcome { reason, token: Some(FencingToken(first_token)) });
         }
     }
 
     fn end_pending_upgrade(&mut self, token: u64, lease: LeaseId, reason: LossReason) {
-        let waiters = self.tables.leases[&lease].waiters.clone();
-        for waiter_id in waiters {
+        for waiter_id in self.tables.leases[&lease].waiters.clone() {
             if self.tables.waiters[&waiter_id].claim.converted_token() == Some(token) {
                 self.end_wait(waiter_id, reason, false);
             }
@@ -104,20 +89,9 @@ impl Model {
         let Some(Waiter { claim, .. }) = self.tables.remove_waiter(waiter_id) else { return };
         let attempt = self.tables.requests[&claim.request].attempt;
         let names = claim.locks.iter().map(|lock| lock.name.clone()).collect();
-        let lease = claim.lease();
-        self.emit(
-            &claim.namespace,
-            EventKind::WaitEnded {
-                request: claim.request,
-                attempt,
-                reason,
-                timed_out,
-                names,
-                owner: claim.owner.into(),
-                lease,
-            },
-        );
-        self.record_request_end(claim.request, EndedOutcome { reason, token: None });
+        let (request, lease, owner) = (claim.request, claim.lease(), claim.owner.into());
+        self.emit(&claim.namespace, EventKind::WaitEnded { request, attempt, reason, timed_out, names, owner, lease });
+        self.record_request_end(request, EndedOutcome { reason, token: None });
     }
 
     /// Records that the request has ended, unless its ID is below the low-water mark.
@@ -125,28 +99,22 @@ impl Model {
         if self.covering_low_water_mark(id).is_some() {
             self.tables.remove_request(id);
         } else {
-            self.tables.set_request_state(
-                id,
-                RequestState::Ended { ended, retention_deadline: self.now + REQUEST_RETENTION_MS },
-            );
+            self.tables.set_request_state(id, self.ended_state(ended));
         }
+    }
+
+    /// Returns `None` unless the request holds locks.
+    fn first_token_of(&self, request: RequestId) -> Option<u64> {
+        let RequestState::Granted { first_token } = self.tables.requests.get(&request)?.state else { return None };
+        Some(first_token)
     }
 
     /// Returns the tokens that a request currently holds. They all belong to one lease.
     pub(crate) fn tokens_of(&self, request: RequestId) -> Vec<u64> {
-        let Some(RequestState::Granted { first_token }) =
-            self.tables.requests.get(&request).map(|record| record.state.clone())
-        else {
-            return Vec::new();
-        };
-        let grants = self.tables.grants.range(first_token..);
+        let Some(first_token) = self.first_token_of(request) else { return Vec::new() };
         // A request's tokens are consecutive.
         let locks = self.tables.requests[&request].body.as_ref().map_or(0, |body| body.acquire.locks.len());
-        let belongs_to_request = |(_, grant): &(&u64, &Grant)| grant.request == request;
-        grants
-            .take_while(|(token, _)| **token < first_token + locks as u64)
-            .filter(belongs_to_request)
-            .map(|(token, _)| *token)
-            .collect()
+        let grants = self.tables.grants.range(first_token..first_token + locks as u64);
+        grants.filter(|(_, grant)| grant.request == request).map(|(token, _)| *token).collect()
     }
 }

@@ -36,15 +36,20 @@ impl Model {
         self.released_at.get(&token).is_some_and(|at| self.now / REQUEST_RETENTION_MS - at / REQUEST_RETENTION_MS <= 1)
     }
 
+    /// Expires the grant if it is overdue, and returns the outcome that releasing it would have.
+    fn prepare_release(&mut self, key: &LockKey, token: u64) -> Result<ReleaseOutcome, Outcome> {
+        self.expire_grant_if_due(token);
+        self.check_token_matches_lock(key, token)?;
+        let released = self.tables.grants.contains_key(&token);
+        let reason = if released { None } else { self.loss_reason(key, token) };
+        Ok(ReleaseOutcome { released, reason, still_held: false })
+    }
+
     fn release_grant(&mut self, token: u64) {
         self.end_grant(token, LossReason::Released, "");
         if self.level >= LEVEL_RELEASED_TOKENS {
             self.released_at.insert(token, self.now);
         }
-    }
-
-    fn is_held(&self, token: u64) -> bool {
-        self.tables.grants.contains_key(&token)
     }
 
     pub(crate) fn release(&mut self, release: &Release) -> Outcome {
@@ -56,13 +61,10 @@ impl Model {
         // Check all tokens in order before releasing any.
         let mut outcomes = Vec::new();
         for (key, token) in requested() {
-            self.expire_grant_if_due(token);
-            if let Err(rejection) = self.check_token_matches_lock(&key, token) {
-                return rejection;
+            match self.prepare_release(&key, token) {
+                Ok(outcome) => outcomes.push(outcome),
+                Err(rejection) => return rejection,
             }
-            let released = self.is_held(token);
-            let reason = if released { None } else { self.loss_reason(&key, token) };
-            outcomes.push(ReleaseOutcome { released, reason, still_held: false });
         }
         if release.all_or_nothing && outcomes.iter().any(|outcome| !outcome.released) {
             for outcome in &mut outcomes {
@@ -92,14 +94,13 @@ impl Model {
         let Some(grant) = self.tables.grants.get_mut(&token) else {
             return Outcome::ValueSet(SetValueOutcome::NotHeld { reason: self.loss_reason(&key, token) });
         };
-        if set.version != grant.version {
-            let is_resend = set.version.checked_add(1) == Some(grant.version) && set.value == grant.value;
-            let version = grant.version;
-            return Outcome::ValueSet(if is_resend {
-                SetValueOutcome::Set { version }
-            } else {
-                SetValueOutcome::Conflict { version }
-            });
+        let version = grant.version;
+        if set.version.checked_add(1) == Some(version) && set.value == grant.value {
+            // A resend of the change that produced this version.
+            return Outcome::ValueSet(SetValueOutcome::Set { version });
+        }
+        if set.version != version {
+            return Outcome::ValueSet(SetValueOutcome::Conflict { version });
         }
         grant.version += 1;
         grant.value = set.value.clone();
@@ -118,15 +119,12 @@ impl Model {
             return rejection;
         }
         let key = (force.namespace.clone(), force.name.clone());
-        let token = force.token.0;
-        self.expire_grant_if_due(token);
-        if let Err(rejection) = self.check_token_matches_lock(&key, token) {
-            return rejection;
-        }
-        let released = self.is_held(token);
-        let reason = if released { None } else { self.loss_reason(&key, token) };
-        self.end_grant(token, LossReason::Forced, &force.reason);
-        Outcome::ForceReleased(ReleaseOutcome { released, reason, still_held: false })
+        let outcome = match self.prepare_release(&key, force.token.0) {
+            Ok(outcome) => outcome,
+            Err(rejection) => return rejection,
+        };
+        self.end_grant(force.token.0, LossReason::Forced, &force.reason);
+        Outcome::ForceReleased(outcome)
     }
 }
 

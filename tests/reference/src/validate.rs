@@ -28,48 +28,42 @@ impl InvalidFields {
 impl Model {
     /// Rejects a command that has invalid fields. Reports the same field as the observed outcome if that field is
     /// invalid, and otherwise the first.
-    pub(crate) fn reject_invalid_fields(&self, invalid_fields: &InvalidFields) -> Option<Outcome> {
+    pub(crate) fn reject_invalid_fields(&self, fields: &InvalidFields) -> Option<Outcome> {
         let observed = match &self.observed_outcome {
-            Some(Outcome::Refused(Rejection::Invalid { field, .. })) => {
-                invalid_fields.0.iter().find(|invalid_fields| *invalid_fields == field)
-            }
+            Some(Outcome::Refused(Rejection::Invalid { field, .. })) => fields.0.iter().find(|name| *name == field),
             _ => None,
         };
-        observed.or(invalid_fields.0.first()).map(|field| invalid(field.as_str()))
+        observed.or(fields.0.first()).map(|field| invalid(field.as_str()))
     }
 
     /// Returns all invalid fields of an acquire.
     pub(crate) fn validate_acquire(&self, acquire: &Acquire) -> InvalidFields {
         let limits = self.limits_of(&acquire.namespace);
-        let mut invalid_fields = InvalidFields::default();
-        validate_locks(acquire, limits, &mut invalid_fields);
+        let mut fields = InvalidFields::default();
+        validate_locks(acquire, limits, &mut fields);
         if is_conversion(acquire) {
             // A conversion inherits these fields from its grant and must not set them.
-            invalid_fields.add_if(!acquire.owner.is_empty(), "owner");
-            invalid_fields.add_if(!acquire.metadata.is_empty(), "metadata");
-            invalid_fields.add_if(acquire.lock_delay_ms != 0, "lock_delay_ms");
-            invalid_fields.add_if(!acquire.value.is_empty(), "value");
+            fields.add_if(!acquire.owner.is_empty(), "owner");
+            fields.add_if(!acquire.metadata.is_empty(), "metadata");
+            fields.add_if(acquire.lock_delay_ms != 0, "lock_delay_ms");
+            fields.add_if(!acquire.value.is_empty(), "value");
         } else {
             let inherits_owner = matches!(acquire.lease, LeaseRequest::Session { .. }) && acquire.owner.is_empty();
-            invalid_fields
-                .add_if(!inherits_owner && is_invalid_text(&acquire.owner, limits.owner_bytes_max as usize), "owner");
-            invalid_fields.add_if(acquire.metadata.len() > limits.metadata_bytes_max as usize, "metadata");
-            invalid_fields.add_if(acquire.lock_delay_ms > limits.lock_delay_ms_max, "lock_delay_ms");
-            invalid_fields.add_if(acquire.value.len() > limits.value_bytes_max as usize, "value");
+            fields.add_if(!inherits_owner && is_invalid_text(&acquire.owner, limits.owner_bytes_max as usize), "owner");
+            fields.add_if(acquire.metadata.len() > limits.metadata_bytes_max as usize, "metadata");
+            fields.add_if(acquire.lock_delay_ms > limits.lock_delay_ms_max, "lock_delay_ms");
+            fields.add_if(acquire.value.len() > limits.value_bytes_max as usize, "value");
         }
-        if let LeaseRequest::Own { ttl_ms } = acquire.lease {
-            invalid_fields.add_if(ttl_ms < limits.ttl_ms_min || ttl_ms > limits.ttl_ms_max, "ttl_ms");
-            invalid_fields.add_if(acquire.actor.is_some(), "actor");
+        if let LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
+            fields.add_if(ttl_ms < limits.ttl_ms_min || ttl_ms > limits.ttl_ms_max, "ttl_ms");
         }
-        if let LeaseRequest::Hold { ttl_ms } = acquire.lease {
-            invalid_fields.add_if(ttl_ms < limits.ttl_ms_min || ttl_ms > limits.ttl_ms_max, "ttl_ms");
-        }
+        fields.add_if(matches!(acquire.lease, LeaseRequest::Own { .. }) && acquire.actor.is_some(), "actor");
         let is_invalid_actor = |actor: &String| is_invalid_text(actor, limits.actor_bytes_max as usize);
-        invalid_fields.add_if(acquire.actor.as_ref().is_some_and(is_invalid_actor), "actor");
+        fields.add_if(acquire.actor.as_ref().is_some_and(is_invalid_actor), "actor");
         if let Wait::For { wait_ms } = acquire.wait {
-            invalid_fields.add_if(is_invalid_wait(wait_ms, limits), "wait_ms");
+            fields.add_if(is_invalid_wait(wait_ms, limits), "wait_ms");
         }
-        invalid_fields
+        fields
     }
 }
 
@@ -77,21 +71,19 @@ fn is_conversion(acquire: &Acquire) -> bool {
     matches!(acquire.lease, LeaseRequest::Convert { .. })
 }
 
-fn validate_locks(acquire: &Acquire, limits: &Limits, invalid_fields: &mut InvalidFields) {
-    invalid_fields.add_if(is_invalid_text(&acquire.namespace, NAMESPACE_BYTES_MAX), "namespace");
+fn validate_locks(acquire: &Acquire, limits: &Limits, fields: &mut InvalidFields) {
+    fields.add_if(is_invalid_text(&acquire.namespace, NAMESPACE_BYTES_MAX), "namespace");
     let locks = &acquire.locks;
     let locks_max = limits.locks_per_acquire_max.min(limits.locks_per_lease_max) as usize;
     let locks_max = if is_conversion(acquire) { 1 } else { locks_max };
-    invalid_fields.add_if(locks.is_empty() || locks.len() > locks_max, "locks");
+    fields.add_if(locks.is_empty() || locks.len() > locks_max, "locks");
     for (index, lock) in locks.iter().enumerate() {
         let is_duplicate = locks[..index].iter().any(|other| other.name == lock.name);
-        invalid_fields.add_if(
-            is_duplicate || is_invalid_text(&lock.name, limits.name_bytes_max as usize),
-            format!("locks[{index}].name"),
-        );
+        let is_invalid_name = is_duplicate || is_invalid_text(&lock.name, limits.name_bytes_max as usize);
+        fields.add_if(is_invalid_name, format!("locks[{index}].name"));
         if let Mode::Permits { permits, limit } = lock.mode {
-            invalid_fields.add_if(permits == 0 || permits > limit, format!("locks[{index}].permits"));
-            invalid_fields.add_if(is_conversion(acquire), format!("locks[{index}].mode"));
+            fields.add_if(permits == 0 || permits > limit, format!("locks[{index}].permits"));
+            fields.add_if(is_conversion(acquire), format!("locks[{index}].mode"));
         }
     }
 }

@@ -36,13 +36,8 @@ impl Model {
     #[must_use]
     pub fn earliest_deadline(&self) -> Option<LogTime> {
         let grace_period_end = self.grace_period_end.filter(|until| *until >= self.now);
-        self.tables
-            .earliest_deadline()
-            .map(|(deadline, _)| *deadline)
-            .into_iter()
-            .chain(grace_period_end)
-            .min()
-            .map(LogTime)
+        let earliest = self.tables.earliest_deadline().map(|(deadline, _)| *deadline);
+        earliest.into_iter().chain(grace_period_end).min().map(LogTime)
     }
 
     /// Returns the minimum time until the cluster can be opened, or `None` if it is open.
@@ -109,10 +104,8 @@ impl Model {
         let waiters: Vec<WaiterView> =
             queue.map(|((_, waiter), position)| self.waiter_view(waiter, name, position)).collect();
         let last_lost = self.tables.losses.get_by_lock(&key).map(|loss| self.loss_view(loss));
-        let exists = !holders.is_empty()
-            || !waiters.is_empty()
-            || last_lost.is_some()
-            || self.tables.lock_delays.contains_key(&key);
+        let has_delay = self.tables.lock_delays.contains_key(&key);
+        let exists = !holders.is_empty() || !waiters.is_empty() || last_lost.is_some() || has_delay;
         exists.then(|| LockView {
             namespace: key.0.clone(),
             name: key.1.clone(),
@@ -139,10 +132,8 @@ impl Model {
 
     /// Returns the holders to list in the outcome of a denied try-lock.
     pub(crate) fn listed_holders(&self, key: &LockKey) -> Vec<HolderView> {
-        let holders = self.tables.holders(key).take(HOLDER_LIST_LEN_MAX);
-        holders
-            .map(|(token, grant)| HolderView { principal: String::new(), ..self.holder_view(token, grant) })
-            .collect()
+        let to_view = |(token, grant)| HolderView { principal: String::new(), ..self.holder_view(token, grant) };
+        self.tables.holders(key).take(HOLDER_LIST_LEN_MAX).map(to_view).collect()
     }
 
     fn holder_view(&self, token: u64, grant: &Grant) -> HolderView {
@@ -212,15 +203,11 @@ impl Model {
         if self.check_token_matches_lock(&key, token.0).is_err() {
             return TokenView::Invalid;
         }
-        match self.tables.grants.get(&token.0) {
-            Some(grant) => {
-                TokenView::Current { mode: grant.mode, left_ms: self.lease_left_ms(grant.lease).unwrap_or(0) }
-            }
-            None => {
-                let loss = self.tables.losses.get_by_lock(&key).filter(|loss| loss.token == token.0);
-                TokenView::Ended { loss: loss.map(|loss| self.loss_view(loss)) }
-            }
+        if let Some(grant) = self.tables.grants.get(&token.0) {
+            return TokenView::Current { mode: grant.mode, left_ms: self.lease_left_ms(grant.lease).unwrap_or(0) };
         }
+        let loss = self.tables.losses.get_by_lock(&key).filter(|loss| loss.token == token.0);
+        TokenView::Ended { loss: loss.map(|loss| self.loss_view(loss)) }
     }
 
     /// Returns the status of a request. A rejected request has had no effect, so it is reported as unknown.
