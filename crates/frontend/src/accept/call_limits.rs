@@ -49,13 +49,10 @@ pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
 impl ConnectionInfo {
     pub(crate) fn new(address: Option<SocketAddr>, tls_status: TlsStatus, slot: Arc<ConnectionSlot>) -> Self {
-        let permits = |max| Arc::new(Semaphore::new(max));
-        let permits = CallSemaphores {
-            waits: permits(WAITS_MAX),
-            streams: permits(STREAMS_MAX),
-            status_waits: permits(STATUS_WAITS_MAX),
-        };
-        Self { address, tls_status, slot, open_calls: OpenCallCounter::default(), permits: Arc::new(permits) }
+        let semaphore = |max| Arc::new(Semaphore::new(max));
+        let [waits, streams, status_waits] = [WAITS_MAX, STREAMS_MAX, STATUS_WAITS_MAX].map(semaphore);
+        let permits = Arc::new(CallSemaphores { waits, streams, status_waits });
+        Self { address, tls_status, slot, open_calls: OpenCallCounter::default(), permits }
     }
 }
 

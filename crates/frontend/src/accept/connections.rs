@@ -203,9 +203,7 @@ impl Connection {
         let idle_max = self.idle_max;
         loop {
             let idle = self.idle_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(idle_max)));
-            if idle.as_mut().poll(cx).is_pending() {
-                return Poll::Pending;
-            }
+            ready!(idle.as_mut().poll(cx));
             if !std::mem::take(&mut self.has_read_since_idle_check) && !self.streaming.is_active() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }

@@ -56,9 +56,8 @@ impl ReadThrottle {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         if self.credit == 0 {
-            ready!(
-                self.refill.get_or_insert_with(|| self.calls.reserve_unauthenticated(1).wait().boxed()).poll_unpin(cx)
-            );
+            let refill = self.refill.get_or_insert_with(|| self.calls.reserve_unauthenticated(1).wait().boxed());
+            ready!(refill.poll_unpin(cx));
             (self.credit, self.refill) = (BYTES_PER_REQUEST, None);
         }
         Poll::Ready(Ok(Some(self.credit)))

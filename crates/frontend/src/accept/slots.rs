@@ -81,18 +81,9 @@ impl ConnectionSlots {
         table.last_id += 1;
         let (id, close) = (table.last_id, abort.child_token());
         table.evictable.insert(id, close.clone());
-        let state = Mutex::new(SlotState {
-            quota_class: QuotaClass::Unauthenticated,
-            share: None,
-            unauthenticated_requests: 0,
-        });
-        Some(Arc::new(ConnectionSlot {
-            slots: Arc::clone(self),
-            id,
-            close,
-            state,
-            class_change_waker: AtomicWaker::new(),
-        }))
+        let state = SlotState { quota_class: QuotaClass::Unauthenticated, share: None, unauthenticated_requests: 0 };
+        let (state, class_change_waker) = (Mutex::new(state), AtomicWaker::new());
+        Some(Arc::new(ConnectionSlot { slots: Arc::clone(self), id, close, state, class_change_waker }))
     }
 }
 

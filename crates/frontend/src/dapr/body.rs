@@ -52,11 +52,8 @@ pub(super) fn parse_try_lock(store_name: String, body: &[u8]) -> Result<dapr::Tr
 
 pub(super) fn parse_unlock(store_name: String, body: &[u8]) -> Result<dapr::UnlockRequest, DaprError> {
     let Unlock { resource_id, lock_owner, .. } = parse_object(body)?;
-    Ok(dapr::UnlockRequest {
-        store_name,
-        resource_id: resource_id.unwrap_or_default(),
-        lock_owner: lock_owner.unwrap_or_default(),
-    })
+    let (resource_id, lock_owner) = (resource_id.unwrap_or_default(), lock_owner.unwrap_or_default());
+    Ok(dapr::UnlockRequest { store_name, resource_id, lock_owner })
 }
 
 /// Parses a JSON object. An empty body yields the default message.

@@ -37,18 +37,11 @@ pub(crate) enum LockFailure {
     /// The resource id contains [`SEPARATOR`].
     ContainsSeparator,
     /// The store requires an app id, and the call has none.
-    MissingAppId {
-        from: AppIdSource,
-    },
-    InvalidAppId {
-        from: AppIdSource,
-        problem: String,
-    },
+    MissingAppId { from: AppIdSource },
+    /// The app id cannot be used as part of a lock name.
+    InvalidAppId { from: AppIdSource, problem: String },
     /// A field exceeds a limit.
-    InvalidField {
-        field: &'static str,
-        problem: String,
-    },
+    InvalidField { field: &'static str, problem: String },
     /// The lock service returned an error.
     Call(CallError),
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use leasehold_proto::dapr;
 use leasehold_proto::dapr::dapr_server::{Dapr, DaprServer};
 use leasehold_proto::dapr::unlock_response::Status as Unlock;
+use leasehold_proto::dapr::{self, GetMetadataRequest, GetMetadataResponse};
 use leasehold_state_machine::Principal;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Result, Status};
 
 use super::DaprLocks;
 use super::client::{APP_ID_HEADER, DaprClient, UNAUTHENTICATED_MESSAGE};
@@ -29,13 +29,9 @@ pub(crate) fn grpc_service(locks: Arc<DaprLocks>, listener_app_id: Option<Arc<st
 }
 
 impl DaprGrpcService {
-    async fn begin_call<T>(
-        &self,
-        request: &Request<T>,
-        call: &'static str,
-    ) -> Result<(TrackedCall, CallTiming), Status> {
+    async fn begin_call<T>(&self, request: &Request<T>, call: &'static str) -> Result<(TrackedCall, CallTiming)> {
         let metadata = request.metadata();
-        let time = CallTiming::from_metadata(metadata, self.locks.calls().options());
+        let time = CallTiming::from_metadata(metadata, self.locks.calls.options());
         let bytes = |name| metadata.get(name).map(|value| value.as_encoded_bytes());
         let token = bytes(TOKEN_HEADER).or_else(|| bytes("authorization").and_then(bearer_token));
         let mut authenticated = self.locks.authenticate(token, time).await;
@@ -44,12 +40,9 @@ impl DaprGrpcService {
         }
         let is_authenticated = authenticated.is_some();
         let DaprIdentity { principal, app } = authenticated.unwrap_or_default();
+        let address = call_limits::remote_address(request);
         let client = DaprClient {
-            identity: auth::ClientContext {
-                api: Api::DaprGrpc,
-                address: call_limits::remote_address(request),
-                principal,
-            },
+            identity: auth::ClientContext { api: Api::DaprGrpc, address, principal },
             token_app_id: app,
             listener_app_id: self.listener_app_id.clone(),
             header_app_id: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),
@@ -63,7 +56,7 @@ impl DaprGrpcService {
     }
 }
 
-fn fail<T>(tracked: TrackedCall, error: &DaprError) -> Result<Response<T>, Status> {
+fn fail<T>(tracked: TrackedCall, error: &DaprError) -> Result<Response<T>> {
     tracked.fail(error);
     Err(error.to_grpc_status())
 }
@@ -93,26 +86,20 @@ pub(super) fn try_lock_result_label(success: bool) -> &'static str {
 
 #[tonic::async_trait]
 impl Dapr for DaprGrpcService {
-    async fn try_lock_alpha1(
-        &self,
-        request: Request<dapr::TryLockRequest>,
-    ) -> Result<Response<dapr::TryLockResponse>, Status> {
+    async fn try_lock_alpha1(&self, request: Request<dapr::TryLockRequest>) -> Result<Response<dapr::TryLockResponse>> {
         let (tracked, time) = self.begin_call(&request, "try_lock").await?;
-        match self.locks.try_lock(tracked.client(), request.into_inner(), time).await {
+        match self.locks.try_lock(&tracked.client, request.into_inner(), time).await {
             Ok(outcome) => {
-                tracked.end(try_lock_result_label(outcome.success()));
+                tracked.end(try_lock_result_label(outcome.success));
                 Ok(Response::new(dapr::TryLockResponse { success: outcome.deliver() }))
             }
             Err(error) => fail(tracked, &error),
         }
     }
 
-    async fn unlock_alpha1(
-        &self,
-        request: Request<dapr::UnlockRequest>,
-    ) -> Result<Response<dapr::UnlockResponse>, Status> {
+    async fn unlock_alpha1(&self, request: Request<dapr::UnlockRequest>) -> Result<Response<dapr::UnlockResponse>> {
         let (tracked, time) = self.begin_call(&request, "unlock").await?;
-        match self.locks.unlock(tracked.client(), request.into_inner(), time).await {
+        match self.locks.unlock(&tracked.client, request.into_inner(), time).await {
             Ok(unlocked) => {
                 tracked.end(unlock_result_label(unlocked));
                 Ok(Response::new(dapr::UnlockResponse { status: unlock_status(unlocked).into() }))
@@ -121,12 +108,9 @@ impl Dapr for DaprGrpcService {
         }
     }
 
-    async fn get_metadata(
-        &self,
-        request: Request<dapr::GetMetadataRequest>,
-    ) -> Result<Response<dapr::GetMetadataResponse>, Status> {
+    async fn get_metadata(&self, request: Request<GetMetadataRequest>) -> Result<Response<GetMetadataResponse>> {
         let (tracked, _) = self.begin_call(&request, "get_metadata").await?;
-        let metadata = self.locks.metadata(tracked.client());
+        let metadata = self.locks.metadata(&tracked.client);
         tracked.end("ok");
         Ok(Response::new(metadata))
     }

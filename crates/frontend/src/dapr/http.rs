@@ -79,7 +79,7 @@ struct Component {
 
 /// Builds the routes for one listener. `listener_app_id` is the app id configured for that listener, if any.
 pub(crate) fn routes(locks: Arc<DaprLocks>, health: NodeHealth, listener_app_id: Option<Arc<str>>) -> Router {
-    let request_timeout = locks.calls().options().call_default + TIMEOUT_MARGIN;
+    let request_timeout = locks.calls.options().call_default + TIMEOUT_MARGIN;
     let routes = Router::new()
         .route("/v1.0-alpha1/lock/{store}", post(try_lock))
         .route("/v1.0-alpha1/unlock/{store}", post(unlock))
@@ -116,22 +116,11 @@ async fn remove_repeated_slashes(mut request: Request) -> Request {
     request
 }
 
-/// The client's token is missing or invalid.
-struct UnauthenticatedError;
-
-impl IntoResponse for UnauthenticatedError {
-    fn into_response(self) -> Response {
-        (StatusCode::UNAUTHORIZED, UNAUTHENTICATED_MESSAGE).into_response()
-    }
-}
+/// The response to a client whose token is missing or invalid.
+type AuthError = (StatusCode, &'static str);
 
 impl ListenerState {
-    async fn begin_call(
-        &self,
-        peer: Peer,
-        headers: &HeaderMap,
-        call: &'static str,
-    ) -> Result<TrackedCall, UnauthenticatedError> {
+    async fn begin_call(&self, peer: Peer, headers: &HeaderMap, call: &'static str) -> Result<TrackedCall, AuthError> {
         let bytes = |name| headers.get(name).map(HeaderValue::as_bytes);
         let token = bytes(TOKEN_HEADER).or_else(|| bytes("authorization").and_then(bearer_token));
         let authenticated = self.locks.authenticate(token, self.call_time()).await;
@@ -146,13 +135,13 @@ impl ListenerState {
         let tracked = TrackedCall::begin(client, call);
         if !is_authenticated {
             tracked.deny(token.is_some());
-            return Err(UnauthenticatedError);
+            return Err((StatusCode::UNAUTHORIZED, UNAUTHENTICATED_MESSAGE));
         }
         Ok(tracked)
     }
 
     fn call_time(&self) -> CallTiming {
-        CallTiming::start(None, self.locks.calls().options())
+        CallTiming::start(None, self.locks.calls.options())
     }
 }
 
@@ -162,17 +151,16 @@ async fn try_lock(
     store: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
-) -> Result<Response, UnauthenticatedError> {
+) -> Result<Response, AuthError> {
     let tracked = state.begin_call(peer, &headers, "try_lock").await?;
     let attempt = async {
         let (store, body) = extract_store_and_body(store, body)?;
-        state.locks.try_lock(tracked.client(), body::parse_try_lock(store, &body)?, state.call_time()).await
+        state.locks.try_lock(&tracked.client, body::parse_try_lock(store, &body)?, state.call_time()).await
     };
     match attempt.await {
         Ok(outcome) => {
-            tracked.end(try_lock_result_label(outcome.success()));
-            let success = outcome.success();
-            Ok(respond_with_callback(&TryLockBody { success }, move || {
+            tracked.end(try_lock_result_label(outcome.success));
+            Ok(respond_with_callback(&TryLockBody { success: outcome.success }, move || {
                 outcome.deliver();
             }))
         }
@@ -186,11 +174,11 @@ async fn unlock(
     store: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
-) -> Result<Response, UnauthenticatedError> {
+) -> Result<Response, AuthError> {
     let tracked = state.begin_call(peer, &headers, "unlock").await?;
     let unlocked = async {
         let (store, body) = extract_store_and_body(store, body)?;
-        state.locks.unlock(tracked.client(), body::parse_unlock(store, &body)?, state.call_time()).await
+        state.locks.unlock(&tracked.client, body::parse_unlock(store, &body)?, state.call_time()).await
     };
     match unlocked.await {
         Ok(unlocked) => {
@@ -205,9 +193,9 @@ async fn metadata(
     State(state): State<ListenerState>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
-) -> Result<Json<MetadataBody>, UnauthenticatedError> {
+) -> Result<Json<MetadataBody>, AuthError> {
     let tracked = state.begin_call(peer, &headers, "get_metadata").await?;
-    let metadata = state.locks.metadata(tracked.client());
+    let metadata = state.locks.metadata(&tracked.client);
     tracked.end("ok");
     let component = |registered: leasehold_proto::dapr::RegisteredComponents| Component {
         name: registered.name,

@@ -26,8 +26,7 @@ const MS_PER_SECOND: u64 = 1_000;
 /// The transport-independent implementation of Dapr's lock API.
 pub(crate) struct DaprLocks {
     options: DaprOptions,
-    calls: Arc<CallHandler>,
-    node_id: u64,
+    pub(crate) calls: Arc<CallHandler>,
 }
 
 /// The identity of a client that passed authentication.
@@ -40,16 +39,12 @@ pub(super) struct DaprIdentity {
 
 /// The outcome of a `TryLock`. Dropping it before it is delivered releases the lock.
 pub(crate) struct TryLockOutcome {
-    success: bool,
+    /// Whether the lock was acquired.
+    pub(super) success: bool,
     guard: Option<CancelGuard>,
 }
 
 impl TryLockOutcome {
-    /// Returns whether the lock was acquired.
-    pub(crate) fn success(&self) -> bool {
-        self.success
-    }
-
     /// Disarms the cancel guard and returns whether the lock was acquired. The lock is then held until it expires or is
     /// unlocked.
     pub(crate) fn deliver(self) -> bool {
@@ -61,13 +56,9 @@ impl TryLockOutcome {
 }
 
 impl DaprLocks {
-    pub(crate) fn new(calls: Arc<CallHandler>, node_id: u64) -> Arc<Self> {
+    pub(crate) fn new(calls: Arc<CallHandler>) -> Arc<Self> {
         let options = calls.options().dapr.clone();
-        Arc::new(Self { options, calls, node_id })
-    }
-
-    pub(crate) fn calls(&self) -> &Arc<CallHandler> {
-        &self.calls
+        Arc::new(Self { options, calls })
     }
 
     /// Resolves a token to an identity. Returns `None` if this node can already determine that the token is invalid.
@@ -154,14 +145,12 @@ impl DaprLocks {
             version: COMPONENT_VERSION.into(),
             capabilities: Vec::new(),
         };
-        let store_app_id = || self.options.stores.first().and_then(|store| client.app_id(store).ok().flatten());
-        let id = store_app_id()
-            .or_else(|| client.validated_header_app_id().ok().flatten())
-            .unwrap_or_else(|| "leasehold".into());
+        let store_app_id = self.options.stores.first().and_then(|store| client.app_id(store).ok().flatten());
+        let app_id = store_app_id.or_else(|| client.validated_header_app_id().ok().flatten());
         dapr::GetMetadataResponse {
-            id,
+            id: app_id.unwrap_or_else(|| "leasehold".into()),
             registered_components: self.options.stores.iter().map(component).collect(),
-            extended_metadata: HashMap::from([("leaseholdNodeId".into(), self.node_id.to_string())]),
+            extended_metadata: HashMap::from([("leaseholdNodeId".into(), self.calls.node().id().to_string())]),
             runtime_version: env!("CARGO_PKG_VERSION").into(),
         }
     }

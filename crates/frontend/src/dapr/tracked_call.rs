@@ -10,17 +10,13 @@ use crate::calls::CallTimer;
 /// A call in progress.
 pub(super) struct TrackedCall {
     call: Option<CallTimer>,
-    client: DaprClient,
+    pub(super) client: DaprClient,
     name: &'static str,
 }
 
 impl TrackedCall {
     pub(super) fn begin(client: DaprClient, name: &'static str) -> Self {
         Self { call: Some(CallTimer::start(client.identity.api, name)), client, name }
-    }
-
-    pub(super) fn client(&self) -> &DaprClient {
-        &self.client
     }
 
     pub(super) fn end(mut self, result: &'static str) {

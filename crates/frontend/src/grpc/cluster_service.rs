@@ -1,25 +1,18 @@
 //! `leasehold.v1.ClusterService`: cluster status, format level, limits and leadership.
 
-use std::sync::Arc;
-
 use leasehold_proto::v1;
 use leasehold_proto::v1::cluster_service_server::ClusterService;
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+use super::GrpcHandler;
 use super::unary::{admin_handlers, authenticate};
 use crate::accept::call_limits;
-use crate::calls::{CallHandler, CallTiming};
+use crate::calls::CallTiming;
 use crate::error::status;
 use crate::metrics::Api;
 
-pub(super) struct ClusterHandler {
-    pub(super) calls: Arc<CallHandler>,
-    pub(super) stop: CancellationToken,
-}
-
 #[tonic::async_trait]
-impl ClusterService for ClusterHandler {
+impl ClusterService for GrpcHandler {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         if self.calls.authorize_status(&authenticate(Api::Grpc, &request, &self.calls)).is_err() {
             return Ok(Response::new(self.calls.public_status(request.into_inner().known_addresses)));

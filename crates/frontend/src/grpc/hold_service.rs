@@ -1,21 +1,15 @@
 //! `leasehold.v1.HoldService`: acquires and renews locks by repeating a single call.
 
-use std::sync::Arc;
-
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_service_server::HoldService;
 use tonic::{Request, Response, Status};
 
+use super::GrpcHandler;
 use super::unary::{begin, counted_handlers, finish};
 use crate::accept::call_limits;
-use crate::calls::CallHandler;
-
-pub(super) struct HoldHandler {
-    pub(super) calls: Arc<CallHandler>,
-}
 
 #[tonic::async_trait]
-impl HoldService for HoldHandler {
+impl HoldService for GrpcHandler {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::HoldResponse>, Status> {
         let may_wait = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
         let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };

@@ -6,30 +6,21 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use leasehold_proto::v1::lock_service_server::LockService;
 use leasehold_proto::{CLUSTER_HEADER, v1};
-use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Result, Streaming};
 
-use super::connect;
 use super::unary::{authenticate, begin, counted_handlers, finish};
+use super::{GrpcHandler, connect};
 use crate::accept::{call_limits, gate};
-use crate::calls::{self, CallHandler};
+use crate::calls;
 use crate::error::status;
 use crate::metrics::Api;
 
-pub(super) struct LockHandler {
-    pub(super) calls: Arc<CallHandler>,
-    pub(super) stop: CancellationToken,
-}
-
 #[tonic::async_trait]
-impl LockService for LockHandler {
+impl LockService for GrpcHandler {
     type ConnectStream = connect::ResponseStream;
-    type WatchStream = BoxStream<'static, Result<v1::WatchResponse, Status>>;
+    type WatchStream = BoxStream<'static, Result<v1::WatchResponse>>;
 
-    async fn connect(
-        &self,
-        request: Request<Streaming<v1::ConnectRequest>>,
-    ) -> Result<Response<Self::ConnectStream>, Status> {
+    async fn connect(&self, request: Request<Streaming<v1::ConnectRequest>>) -> Result<Response<Self::ConnectStream>> {
         let permit = call_limits::acquire_stream_permit(&request).map_err(|error| status::to_status(&error))?;
         let client = authenticate(Api::Connect, &request, &self.calls);
         let share = self.calls.quotas.streams.try_acquire(self.calls.quota_class(client.principal));
@@ -52,14 +43,13 @@ impl LockService for LockHandler {
         let responses = connect::serve_stream(Arc::clone(&self.calls), requests, client, permit, self.stop.clone());
         let mut response = Response::new(responses);
         // Lets a client detect that it has connected to a foreign cluster.
-        if let Some(cluster) = self.calls.node().state().cluster().and_then(|cluster| cluster.to_string().parse().ok())
-        {
+        if let Some(cluster) = self.calls.node().state().cluster().and_then(|id| id.to_string().parse().ok()) {
             response.metadata_mut().insert(CLUSTER_HEADER, cluster);
         }
         Ok(response)
     }
 
-    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Result<Response<v1::AcquireResponse>, Status> {
+    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Result<Response<v1::AcquireResponse>> {
         let name = calls::acquire_call_label(request.get_ref());
         let permit =
             if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
@@ -94,7 +84,7 @@ impl LockService for LockHandler {
         list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse;
     }
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>> {
         let permit = call_limits::acquire_wait_permit(&request);
         let (call, time, client, message) = begin(&self.calls, "watch", request);
         let permit = match permit {

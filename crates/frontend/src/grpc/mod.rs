@@ -16,10 +16,6 @@ use leasehold_proto::v1::lock_service_server::LockServiceServer;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use self::access_service::AccessHandler;
-use self::cluster_service::ClusterHandler;
-use self::hold_service::HoldHandler;
-use self::lock_service::LockHandler;
 use crate::accept::call_limits::REQUEST_BYTES_MAX;
 use crate::calls::CallHandler;
 
@@ -28,14 +24,18 @@ use crate::calls::CallHandler;
 const STREAM_MESSAGE_BYTES_MAX: usize = 4 << 20;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
+/// Implements all four gRPC services.
+struct GrpcHandler {
+    calls: Arc<CallHandler>,
+    stop: CancellationToken,
+}
+
 /// Builds the gRPC services. Streams and long-polling status calls end when `stop` is canceled.
 pub(crate) fn routes(calls: Arc<CallHandler>, stop: CancellationToken) -> Routes {
-    let cluster = ClusterServiceServer::new(ClusterHandler { calls: Arc::clone(&calls), stop: stop.clone() });
-    let access = AccessServiceServer::new(AccessHandler { calls: Arc::clone(&calls) });
-    let holds = HoldServiceServer::new(HoldHandler { calls: Arc::clone(&calls) });
-    let locks = LockServiceServer::new(LockHandler { calls, stop }).max_encoding_message_size(RESPONSE_BYTES_MAX);
+    let handler = Arc::new(GrpcHandler { calls, stop });
+    let locks = LockServiceServer::from_arc(Arc::clone(&handler)).max_encoding_message_size(RESPONSE_BYTES_MAX);
     Routes::new(locks.max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX))
-        .add_service(holds.max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(cluster.max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(access.max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(HoldServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(ClusterServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(AccessServiceServer::from_arc(handler).max_decoding_message_size(REQUEST_BYTES_MAX))
 }

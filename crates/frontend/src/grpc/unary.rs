@@ -5,7 +5,7 @@
 
 use futures_util::future::BoxFuture;
 use leasehold_state_machine::Principal;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Result};
 
 use crate::accept::call_limits;
 use crate::auth::{ClientContext, bearer_token, principal_for_token};
@@ -14,7 +14,7 @@ use crate::error::{CallError, status};
 use crate::metrics::Api;
 
 /// The future that a unary handler returns.
-pub(super) type Reply<'f, T> = BoxFuture<'f, Result<Response<T>, Status>>;
+pub(super) type Reply<'f, T> = BoxFuture<'f, Result<Response<T>>>;
 
 /// Identifies the client of a gRPC call.
 pub(super) fn authenticate<T>(api: Api, request: &Request<T>, calls: &CallHandler) -> ClientContext {
@@ -40,11 +40,7 @@ pub(super) fn begin<T>(
 }
 
 /// Records the result of a call and converts it to a gRPC response.
-pub(super) fn finish<T>(
-    call: CallTimer,
-    client: &ClientContext,
-    result: Result<T, CallError>,
-) -> Result<Response<T>, Status> {
+pub(super) fn finish<T>(call: CallTimer, client: &ClientContext, result: Result<T, CallError>) -> Result<Response<T>> {
     call.finish(client, &result);
     result.map(Response::new).map_err(|error| status::to_status(&error))
 }

@@ -82,10 +82,6 @@ async fn serve_metrics(State(state): State<RouterState>) -> impl IntoResponse {
 }
 
 async fn version(State(state): State<RouterState>) -> Json<Version> {
-    Json(Version {
-        name: "leasehold",
-        version: env!("CARGO_PKG_VERSION"),
-        build: build_id::get(),
-        node_id: state.node.id(),
-    })
+    let node_id = state.node.id();
+    Json(Version { name: "leasehold", version: env!("CARGO_PKG_VERSION"), build: build_id::get(), node_id })
 }

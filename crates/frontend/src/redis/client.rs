@@ -13,7 +13,7 @@ use leasehold_redis::{Command, Protocol, Reply, Request, ScriptCommand, Sha1, pa
 use leasehold_state_machine::Principal;
 
 use super::accounts::Account;
-use super::errors::{self, CommandError};
+use super::errors::{self, CommandError, Result};
 use super::execute::{CommandContext, ExecutionOutput, Program, execute, read_holders};
 use super::info;
 use super::pipeline::Turn;
@@ -39,7 +39,7 @@ pub(super) struct RedisClient {
     peer: SocketAddr,
     stream: ClientStream,
     slot: Arc<ConnectionSlot>,
-    protocol: Protocol,
+    pub(super) protocol: Protocol,
     /// `None` until the client authenticates, if a password is required.
     account: Option<Arc<Account>>,
     name: Bytes,
@@ -83,32 +83,21 @@ impl RedisClient {
         slot: Arc<ConnectionSlot>,
         server: &RedisServer,
     ) -> Self {
-        let empty = Bytes::new;
-        let (name, library_name, library_version) = (empty(), empty(), empty());
-        let account = server.accounts().default_account();
         Self {
             id,
             peer,
             stream,
             slot,
             protocol: Protocol::default(),
-            account,
-            name,
-            library_name,
-            library_version,
+            account: server.accounts.default_account(),
+            name: Bytes::new(),
+            library_name: Bytes::new(),
+            library_version: Bytes::new(),
             transactions: TransactionState::default(),
             subscriptions: Subscriptions::default(),
             rejected_database: None,
             is_failing_fast: false,
         }
-    }
-
-    pub(super) fn protocol(&self) -> Protocol {
-        self.protocol
-    }
-
-    fn needs_auth(&self) -> bool {
-        self.account.is_none()
     }
 
     pub(super) async fn handle_request(&mut self, server: &RedisServer, request: &Request) -> CommandResponse {
@@ -150,12 +139,7 @@ impl RedisClient {
     }
 
     /// Records a call's result in the metrics and converts an error to a reply.
-    fn finish_call(
-        &self,
-        call: CallTimer,
-        result: Result<CommandResponse, CommandError>,
-        is_exec: bool,
-    ) -> CommandResponse {
+    fn finish_call(&self, call: CallTimer, result: Result<CommandResponse>, is_exec: bool) -> CommandResponse {
         match result {
             Ok(result) => {
                 call.finish_with_label(if matches!(result.reply, Reply::Error(_)) { "refused" } else { "ok" });
@@ -175,16 +159,9 @@ impl RedisClient {
         }
     }
 
-    async fn dispatch(
-        &mut self,
-        server: &RedisServer,
-        command: Command,
-        words: &[Bytes],
-    ) -> Result<CommandResponse, CommandError> {
-        let account = self.account.clone();
-        let Some(account) =
-            account.or_else(|| is_allowed_without_auth(&command).then(|| Arc::new(Account::anonymous())))
-        else {
+    async fn dispatch(&mut self, server: &RedisServer, command: Command, words: &[Bytes]) -> Result<CommandResponse> {
+        let anonymous = || is_allowed_without_auth(&command).then(|| Arc::new(Account::anonymous()));
+        let Some(account) = self.account.clone().or_else(anonymous) else {
             return Ok(error_reply("NOAUTH Authentication required.").into());
         };
         let reply = match command {
@@ -228,21 +205,21 @@ impl RedisClient {
             Command::Subscription(command) => {
                 self.subscriptions.check_limits(&command)?;
                 if command.is_subscribe && !is_sentinel_subscription(&command) {
-                    let time = self.call_time(server);
-                    let identity = self.resolve_identity(server, &account, time).await;
+                    let CommandContext { identity, time, .. } = self.command_context(server, &account, words).await;
+                    identity.count_if_anonymous();
                     self.subscriptions.ensure_watch(server, identity, &account.namespace, time).await?;
                 }
                 self.subscriptions.apply(server, self.sentinel_client(), &command).await
             }
             Command::Role => info::role_reply(),
-            Command::Sentinel(command) => server.sentinel().handle_command(&self.sentinel_client(), &command).await?,
+            Command::Sentinel(command) => server.sentinel.handle_command(&self.sentinel_client(), &command).await?,
         };
         Ok(reply.into())
     }
 
     /// Rejects key commands after a failed `SELECT`, so that a client that ignored the error does not share the locks
     /// of database 0.
-    fn check_database(&self, command: &Command) -> Result<(), CommandError> {
+    fn check_database(&self, command: &Command) -> Result<()> {
         match self.rejected_database {
             Some(number) if !command.keys().is_empty() => Err(CommandError::rejected(
                 "another_database",
@@ -274,7 +251,7 @@ impl RedisClient {
         self.subscriptions.next().await
     }
 
-    async fn handle_exec(&mut self, server: &RedisServer, account: &Account) -> Result<CommandResponse, CommandError> {
+    async fn handle_exec(&mut self, server: &RedisServer, account: &Account) -> Result<CommandResponse> {
         let prepared = match self.transactions.prepare_exec() {
             Ok(prepared) => prepared,
             Err(reply) => return Ok(reply.into()),
@@ -287,19 +264,14 @@ impl RedisClient {
         Ok(response)
     }
 
-    async fn handle_watch(
-        &mut self,
-        server: &RedisServer,
-        account: &Account,
-        keys: &[Bytes],
-    ) -> Result<Reply, CommandError> {
+    async fn handle_watch(&mut self, server: &RedisServer, account: &Account, keys: &[Bytes]) -> Result<Reply> {
         let keys = match self.transactions.unwatched_keys(keys) {
             Ok(keys) => keys,
             Err(reply) => return Ok(reply),
         };
-        let time = self.call_time(server);
-        let context = self.command_context(account, self.resolve_identity(server, account, time).await, &[]);
-        let holders = read_holders(server, &context, &keys, time).await;
+        let context = self.command_context(server, account, &[]).await;
+        context.identity.count_if_anonymous();
+        let holders = read_holders(&context, &keys).await;
         self.transactions.watch(keys, holders.as_deref().ok());
         holders.map(|_| Reply::ok())
     }
@@ -311,38 +283,28 @@ impl RedisClient {
         program: &Program<'_>,
         words: &[Bytes],
         turn: &Turn,
-    ) -> Result<CommandResponse, CommandError> {
-        let time = self.call_time(server);
-        let context = self.command_context(account, self.resolve_identity(server, account, time).await, words);
-        let ExecutionOutput { reply, guard } = Box::pin(execute(server, &context, program, time, turn)).await?;
+    ) -> Result<CommandResponse> {
+        let context = self.command_context(server, account, words).await;
+        context.identity.count_if_anonymous();
+        let ExecutionOutput { reply, guard } = Box::pin(execute(&context, program, turn)).await?;
         Ok(CommandResponse { guard, was_executed: Some(true), ..reply.into() })
-    }
-
-    /// Resolves the client's identity for a command that requires authorization.
-    async fn resolve_identity(&self, server: &RedisServer, account: &Account, time: CallTiming) -> auth::ClientContext {
-        let identity = self.identity_with(account.principal(server.calls(), time).await);
-        identity.count_if_anonymous();
-        identity
     }
 
     fn identity_with(&self, principal: Option<Principal>) -> auth::ClientContext {
         auth::ClientContext { api: metrics::Api::Redis, address: Some(self.peer), principal }
     }
 
-    fn command_context<'a>(
+    /// Starts a command's timing and resolves the client's identity, for a command that requires authorization.
+    async fn command_context<'a>(
         &'a self,
+        server: &'a RedisServer,
         account: &'a Account,
-        identity: auth::ClientContext,
         words: &'a [Bytes],
     ) -> CommandContext<'a> {
-        CommandContext {
-            account,
-            identity,
-            words,
-            stream: &self.stream,
-            peer: self.peer,
-            client_name: std::str::from_utf8(&self.name).unwrap_or_default(),
-        }
+        let time = self.call_time(server);
+        let identity = self.identity_with(account.principal(&server.calls, time).await);
+        let client_name = std::str::from_utf8(&self.name).unwrap_or_default();
+        CommandContext { server, time, account, identity, words, stream: &self.stream, peer: self.peer, client_name }
     }
 
     fn sentinel_client(&self) -> SentinelClient {
@@ -352,20 +314,20 @@ impl RedisClient {
 
     /// Returns the start time and deadline for a command that starts now.
     fn call_time(&self, server: &RedisServer) -> CallTiming {
-        let is_failing_fast = self.is_failing_fast && server.calls().node().leader().borrow().is_none();
-        CallTiming::start(is_failing_fast.then_some(FAIL_FAST_TIMEOUT), server.calls().options())
+        let is_failing_fast = self.is_failing_fast && server.calls.node().leader().borrow().is_none();
+        CallTiming::start(is_failing_fast.then_some(FAIL_FAST_TIMEOUT), server.calls.options())
     }
 }
 
-fn handle_script_command(server: &RedisServer, command: ScriptCommand) -> Result<Reply, CommandError> {
+fn handle_script_command(server: &RedisServer, command: ScriptCommand) -> Result<Reply> {
     Ok(match command {
-        ScriptCommand::Load(body) => Reply::text(server.scripts().load(&body)?.0.to_string()),
+        ScriptCommand::Load(body) => Reply::text(server.scripts.load(&body)?.0.to_string()),
         ScriptCommand::Exists(names) => {
-            let exists = |name: &Bytes| Sha1::from_hex(name).is_some_and(|name| server.scripts().contains(name));
+            let exists = |name: &Bytes| Sha1::from_hex(name).is_some_and(|name| server.scripts.contains(name));
             Reply::Array(names.iter().map(|name| Reply::Integer(i64::from(exists(name)))).collect())
         }
         ScriptCommand::Flush => {
-            server.scripts().flush();
+            server.scripts.flush();
             Reply::ok()
         }
     })

@@ -121,7 +121,7 @@ impl RedisConnection {
             }
             let leader_wait_failed = client.is_failing_fast && self.stream.unread()?.is_none_or(|bytes| bytes == 0);
             client.is_failing_fast &= !leader_wait_failed;
-            let has_leader = || self.server.calls().node().leader().borrow().is_some();
+            let has_leader = || self.server.calls.node().leader().borrow().is_some();
             if self.disconnect.is_cancelled() || (leader_wait_failed && !has_leader()) {
                 // Disconnect, so that the client can reconnect to a node that has a leader.
                 break;
@@ -149,7 +149,7 @@ impl RedisConnection {
                     break;
                 }
                 Err(error) => {
-                    Reply::Error(error.to_string()).encode(client.protocol(), &mut self.output);
+                    Reply::Error(error.to_string()).encode(client.protocol, &mut self.output);
                     self.flush().await?;
                     return Ok(false);
                 }
@@ -206,7 +206,7 @@ impl RedisConnection {
             let client = &*client;
             let (mut pipeline, mut command, mut permit) = (Pipeline::default(), first, None);
             let next = loop {
-                consume_coop_budget(command.words()).await;
+                consume_coop_budget(&command.words).await;
                 let is_alone = pipeline.is_empty() && self.input.is_empty();
                 let (keys, turn) =
                     (command.keys().to_vec(), if is_alone { Turn::IMMEDIATE } else { pipeline.next_turn() });
@@ -245,12 +245,9 @@ impl RedisConnection {
     }
 
     /// Buffers a reply, and flushes if a batching limit is reached.
-    async fn buffer_reply(
-        &mut self,
-        client: &RedisClient,
-        CommandResponse { reply, guard, .. }: CommandResponse,
-    ) -> io::Result<()> {
-        reply.encode(client.protocol(), &mut self.output);
+    async fn buffer_reply(&mut self, client: &RedisClient, response: CommandResponse) -> io::Result<()> {
+        let CommandResponse { reply, guard, .. } = response;
+        reply.encode(client.protocol, &mut self.output);
         self.peak_buffer_bytes = self.peak_buffer_bytes.max(self.output.len());
         self.unsent_grants.extend(guard.map(|guard| UnsentGrant { guard, reply_end: self.output.len() }));
         let deadline = *self.flush_deadline.get_or_insert_with(|| deadline_after(REPLY_DELAY_MAX));
@@ -305,10 +302,8 @@ impl RedisConnection {
             self.unmetered_bytes = 0;
         } else if self.unmetered_bytes > read_throttle::UNTHROTTLED_BYTES {
             // Throttle by bytes too. Empty lines are not requests, so they would otherwise escape throttling.
-            let reservation = self
-                .server
-                .calls()
-                .reserve_unauthenticated(std::mem::take(&mut self.unmetered_bytes) / read_throttle::BYTES_PER_REQUEST);
+            let requests = std::mem::take(&mut self.unmetered_bytes) / read_throttle::BYTES_PER_REQUEST;
+            let reservation = self.server.calls.reserve_unauthenticated(requests);
             self.stop.run_until_cancelled(reservation.wait()).await;
         }
         self.input.reserve(READ_BUFFER_BYTES);
@@ -326,7 +321,7 @@ impl RedisConnection {
             read = read => self.is_half_closed = read? == 0,
             // The message is flushed before the next read.
             message = client.next_message() => {
-                message.map_err(io::Error::other)?.encode(client.protocol(), &mut self.output);
+                message.map_err(io::Error::other)?.encode(client.protocol, &mut self.output);
             }
         }
         self.peak_buffer_bytes = self.peak_buffer_bytes.max(self.input.len());

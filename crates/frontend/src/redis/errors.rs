@@ -22,6 +22,8 @@ pub(super) enum CommandError {
     Rejected(CommandRejection),
 }
 
+pub(super) type Result<T, E = CommandError> = std::result::Result<T, E>;
+
 impl From<CallError> for CommandError {
     fn from(error: CallError) -> Self {
         Self::Call(error)

@@ -30,9 +30,9 @@ use leasehold_redis::{Budget, CommandRejection, Effect, Entry, Evaluation, HeldK
 use leasehold_state_machine::{DenialReason, HeldLock, HolderSummary, LogTime, Role};
 
 use super::accounts::Account;
-use super::errors::CommandError;
+use super::errors::{CommandError, Result};
 use super::pipeline::Turn;
-use super::policy::{PolicyWaiver, WaivedKeys};
+use super::policy::WaivedKeys;
 use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::transactions::PreparedTransaction;
@@ -46,6 +46,8 @@ const READ_ATTEMPTS_MAX: usize = 16;
 
 /// The client and the request that a command runs for.
 pub(super) struct CommandContext<'a> {
+    pub(super) server: &'a RedisServer,
+    pub(super) time: CallTiming,
     pub(super) account: &'a Account,
     pub(super) identity: auth::ClientContext,
     pub(super) stream: &'a ClientStream,
@@ -58,20 +60,20 @@ pub(super) struct CommandContext<'a> {
 
 impl CommandContext<'_> {
     /// Rejects a client that lacks read access to its namespace.
-    fn check_read_access(&self, server: &RedisServer) -> Result<(), CallError> {
-        self.identity.check_role(&server.calls().node().state(), Role::Read, &self.account.namespace)
+    fn check_read_access(&self) -> Result<(), CallError> {
+        self.identity.check_role(&self.server.calls.node().state(), Role::Read, &self.account.namespace)
     }
 
     /// Authorizes evaluation over these locks. The error does not depend on their state.
     ///
     /// An anonymous client may still renew and release locks that it acquired before tokens were required (M92). It
     /// proves ownership by sending the owner of each lock, so the reply reveals nothing new.
-    fn authorize_evaluation(&self, server: &RedisServer, holders: &[HolderSummary]) -> Result<(), CallError> {
+    fn authorize_evaluation(&self, holders: &[HolderSummary]) -> Result<(), CallError> {
         let is_owned_by_client = |summary: &HolderSummary| {
             matches!(summary, HolderSummary::Exclusive(holding) if self.words.contains(&names::owner_to_value(&holding.owner))
-                && server.calls().node().state().is_anonymous_lease(holding.lease))
+                && self.server.calls.node().state().is_anonymous_lease(holding.lease))
         };
-        self.check_read_access(server).or_else(|error| {
+        self.check_read_access().or_else(|error| {
             let owns_all = error.denial_reason() == Some(&DenialReason::Unnamed)
                 && !holders.is_empty()
                 && holders.iter().all(is_owned_by_client);
@@ -123,20 +125,19 @@ enum EffectOutcome {
 /// Executes a program within the call's deadline. Waits for its pipeline turn unless the initial local read is
 /// sufficient.
 pub(super) async fn execute(
-    server: &RedisServer,
     context: &CommandContext<'_>,
     program: &Program<'_>,
-    time: CallTiming,
     turn: &Turn,
-) -> Result<ExecutionOutput, CommandError> {
-    let execution = Execution { server, context, time, names: lock_names(program.keys())? };
+) -> Result<ExecutionOutput> {
+    let &CommandContext { server, time, .. } = context;
+    let execution = Execution { server, context, names: lock_names(program.keys())? };
     // Watched locks must be compared with their current holders, and this node's state may be stale.
     let mut is_fresh = matches!(program, Program::Transaction(prepared) if prepared.has_watched_keys());
     let mut reserved = None;
     let mut is_expensive = false;
     // The client's previous command may not be applied here yet. Waiting for it can let a write skip the read barrier.
     let is_read = matches!(program, Program::Command(command) if command.is_read_only());
-    let mut lags_own_writes = !is_fresh && !is_read && server.calls().node().has_unapplied_writes();
+    let mut lags_own_writes = !is_fresh && !is_read && server.calls.node().has_unapplied_writes();
     for _ in 0..=READ_ATTEMPTS_MAX {
         if is_fresh || is_expensive {
             turn.wait().await;
@@ -144,12 +145,12 @@ pub(super) async fn execute(
         if is_expensive {
             server.throttle_expensive_script(time).await?;
         } else if is_fresh && std::mem::take(&mut lags_own_writes) {
-            Box::pin(server.calls().wait_for_own_writes(time)).await;
+            Box::pin(server.calls.wait_for_own_writes(time)).await;
             is_fresh = false;
         }
-        let clock = if is_fresh { server.calls().read_barrier(time).await? } else { None };
+        let clock = if is_fresh { server.calls.read_barrier(time).await? } else { None };
         let locks = LockSnapshot::read(&execution, clock, reserved.as_deref());
-        match context.authorize_evaluation(server, &locks.holders) {
+        match context.authorize_evaluation(&locks.holders) {
             Ok(()) => {}
             Err(denied) if is_fresh => return Err(denied.into()),
             // This node may not have applied the token's creation yet.
@@ -171,7 +172,7 @@ pub(super) async fn execute(
                 continue;
             }
             Err(rejection) if is_fresh => {
-                context.check_read_access(server)?;
+                context.check_read_access()?;
                 return Err(rejection.into());
             }
             Err(_) => {
@@ -183,7 +184,7 @@ pub(super) async fn execute(
         // authorized here.
         let modified = modified_keys(&evaluation.effect);
         if is_fresh && evaluation.observed_keys.iter().any(|key| !modified.contains(key)) {
-            context.check_read_access(server)?;
+            context.check_read_access()?;
         }
         // A program that read no locks needs no read barrier.
         if evaluation.effect == Effect::None && (is_fresh || evaluation.observed_keys.is_empty()) {
@@ -202,7 +203,7 @@ pub(super) async fn execute(
         // pipeline, where it would reorder commands.
         if std::mem::take(&mut lags_own_writes) && matches!(evaluation.effect, Effect::Extend { .. }) && turn.is_alone()
         {
-            Box::pin(server.calls().wait_for_own_writes(time)).await;
+            Box::pin(server.calls.wait_for_own_writes(time)).await;
             continue;
         }
         let modifies_held_locks = matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. });
@@ -226,35 +227,24 @@ pub(super) async fn execute(
 }
 
 /// Rejects a client that is not allowed to run any program over these keys.
-pub(super) async fn authorize(
-    server: &RedisServer,
-    context: &CommandContext<'_>,
-    keys: &[bytes::Bytes],
-    time: CallTiming,
-) -> Result<(), CallError> {
+pub(super) async fn authorize(context: &CommandContext<'_>, keys: &[bytes::Bytes]) -> Result<(), CallError> {
     let names = lock_names(keys).unwrap_or_default();
-    let check = || {
-        context.authorize_evaluation(server, &server.calls().holder_summaries(&context.account.namespace, &names, None))
-    };
+    let calls = &context.server.calls;
+    let check = || context.authorize_evaluation(&calls.holder_summaries(&context.account.namespace, &names, None));
     if check().is_ok() {
         return Ok(());
     }
     // This node's state may be stale.
-    server.calls().read_barrier(time).await?;
+    calls.read_barrier(context.time).await?;
     check()
 }
 
 /// Reads the holders of these keys' locks. The read is linearizable.
-pub(super) async fn read_holders(
-    server: &RedisServer,
-    context: &CommandContext<'_>,
-    keys: &[bytes::Bytes],
-    time: CallTiming,
-) -> Result<Vec<HolderSummary>, CommandError> {
+pub(super) async fn read_holders(context: &CommandContext<'_>, keys: &[bytes::Bytes]) -> Result<Vec<HolderSummary>> {
     let names = lock_names(keys)?;
-    let clock = server.calls().read_barrier(time).await?;
-    context.check_read_access(server)?;
-    Ok(server.calls().holder_summaries(&context.account.namespace, &names, clock))
+    let clock = context.server.calls.read_barrier(context.time).await?;
+    context.check_read_access()?;
+    Ok(context.server.calls.holder_summaries(&context.account.namespace, &names, clock))
 }
 
 /// Returns whether the effect's log command fails if any key that the evaluation read has changed.
@@ -272,7 +262,7 @@ fn modified_keys(effect: &Effect) -> &[usize] {
     }
 }
 
-fn lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>, CommandError> {
+fn lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>> {
     let to_lock_name = |key: &bytes::Bytes| {
         let name = names::key_to_lock_name(key).map_err(|problem| CallError::invalid("key", problem))?;
         validate::lock_name("key", name)?;
@@ -289,8 +279,8 @@ struct LockSnapshot {
 
 impl LockSnapshot {
     fn read(execution: &Execution<'_>, clock: Option<LogTime>, reserved: Option<&str>) -> Self {
-        let Execution { server, context, names, .. } = execution;
-        let holders = server.calls().holder_summaries(&context.account.namespace, names, clock);
+        let Execution { server, context, names } = execution;
+        let holders = server.calls.holder_summaries(&context.account.namespace, names, clock);
         let entry = |(name, summary): (&String, &HolderSummary)| match summary {
             // An acquire just found this lock reserved for its waiters. To the client, the key exists but has no owner.
             HolderSummary::Free if reserved == Some(name) => Entry::InLockDelay { remaining_ms: 1 },
@@ -306,14 +296,14 @@ impl LockSnapshot {
     }
 
     /// Returns the holder of a key that an effect modifies.
-    fn holder(&self, key: usize) -> Result<&leasehold_state_machine::ExclusiveHolder, CommandError> {
+    fn holder(&self, key: usize) -> Result<&leasehold_state_machine::ExclusiveHolder> {
         match self.holders.get(key) {
             Some(HolderSummary::Exclusive(holder)) => Ok(holder),
             // Reachable only through a bug in the evaluator. The command had no effect, so return an error.
-            _ => Err(CommandError::rejected(
-                "internal",
-                format!("internal error: key {key} is being modified but is not held"),
-            )),
+            _ => {
+                let problem = format!("internal error: key {key} is being modified but is not held");
+                Err(CommandError::rejected("internal", problem))
+            }
         }
     }
 }
@@ -321,7 +311,6 @@ impl LockSnapshot {
 struct Execution<'a> {
     server: &'a RedisServer,
     context: &'a CommandContext<'a>,
-    time: CallTiming,
     names: Vec<String>,
 }
 
@@ -333,7 +322,7 @@ impl Execution<'_> {
         locks: &LockSnapshot,
         evaluation: &Evaluation,
         is_fresh: bool,
-    ) -> Result<EffectOutcome, CommandError> {
+    ) -> Result<EffectOutcome> {
         let new_ttl = if evaluation.ttl_observed { NewTtl::Derived } else { NewTtl::Fixed };
         let (effect, without_ttl) = match self.resolve_infinite_ttl(locks, &evaluation.effect) {
             Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
@@ -371,11 +360,11 @@ impl Execution<'_> {
         &self,
         locks: &LockSnapshot,
         effect: &'e Effect,
-    ) -> Result<(Cow<'e, Effect>, WaivedKeys<'e>), CommandError> {
+    ) -> Result<(Cow<'e, Effect>, WaivedKeys<'e>)> {
         let Effect::Extend { keys, ttl_ms: Effect::INFINITE_TTL_MS, unchecked_keys } = effect else {
             return Ok((Cow::Borrowed(effect), None));
         };
-        let limits = self.server.calls().limits(&self.context.account.namespace);
+        let limits = self.server.calls.limits(&self.context.account.namespace);
         let (ttl_ms, waived) = policy::resolve_ttl(None, self.server.options(), &limits)?;
         let mut shortened = Vec::new();
         for key in unchecked_keys {
@@ -387,15 +376,9 @@ impl Execution<'_> {
         Ok((Cow::Owned(effect), waived.map(|waived| (waived, keys.as_slice()))))
     }
 
-    async fn acquire(
-        &self,
-        keys: &[usize],
-        owner: &str,
-        ttl_ms: Option<u64>,
-        is_fresh: bool,
-    ) -> Result<EffectOutcome, CommandError> {
+    async fn acquire(&self, keys: &[usize], owner: &str, ttl_ms: Option<u64>, is_fresh: bool) -> Result<EffectOutcome> {
         let namespace = &self.context.account.namespace;
-        let calls = self.server.calls();
+        let calls = &self.server.calls;
         let limits = calls.limits(namespace);
         let (ttl_ms, waived) = match policy::resolve_ttl(ttl_ms, self.server.options(), &limits) {
             Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
@@ -414,10 +397,14 @@ impl Execution<'_> {
             metadata: self.grant_metadata(limits.metadata_bytes_max as usize),
             ..Default::default()
         };
-        let (response, guard) = calls.acquire(request, self.time, self.context.identity).await?.into_parts();
+        let (response, guard) = calls.acquire(request, self.context.time, self.context.identity).await?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(granted)) => {
-                self.audit_grants(waived, &granted, owner);
+                if let Some(waived) = waived {
+                    for grant in &granted.grants {
+                        policy::audit(waived, self.context, &grant.name, grant.token, owner);
+                    }
+                }
                 Ok(EffectOutcome::Done(guard))
             }
             Some(AcquireResult::Held(held)) if held.holders.is_empty() && held.delay_left_ms == 0 => {
@@ -430,23 +417,14 @@ impl Execution<'_> {
         }
     }
 
-    fn audit_grants(&self, waived: Option<PolicyWaiver>, granted: &v1::Granted, owner: &str) {
-        if let Some(waived) = waived {
-            for grant in &granted.grants {
-                policy::audit(waived, self.context, &grant.name, grant.token, owner);
-            }
-        }
-    }
-
-    async fn release(&self, locks: &LockSnapshot, keys: &[usize]) -> Result<EffectOutcome, CommandError> {
+    async fn release(&self, locks: &LockSnapshot, keys: &[usize]) -> Result<EffectOutcome> {
         let held = |key: &usize| Ok(HeldLock { name: self.names[*key].clone(), token: locks.holder(*key)?.token });
-        let held = keys.iter().map(held).collect::<Result<Vec<_>, CommandError>>()?;
-        let CommandContext { account, identity, .. } = self.context;
-        let compared = self.server.calls().release_if_current(&account.namespace, held, self.time, *identity).await?;
-        Ok(to_effect_outcome(compared))
+        let held = keys.iter().map(held).collect::<Result<Vec<_>>>()?;
+        let &CommandContext { account, identity, time, .. } = self.context;
+        Ok(to_effect_outcome(self.server.calls.release_if_current(&account.namespace, held, time, identity).await?))
     }
 
-    async fn extend(&self, locks: &LockSnapshot, keys: &[usize], ttl: NewTtl) -> Result<EffectOutcome, CommandError> {
+    async fn extend(&self, locks: &LockSnapshot, keys: &[usize], ttl: NewTtl) -> Result<EffectOutcome> {
         let holders = keys.iter().map(|key| locks.holder(*key)).collect::<Result<Vec<_>, _>>()?;
         for (key, holder) in keys.iter().zip(&holders) {
             let name = &self.names[*key];
@@ -467,9 +445,8 @@ impl Execution<'_> {
                 return Err(CommandError::rejected("partial_extend", problem));
             }
         }
-        Ok(to_effect_outcome(
-            self.server.calls().renew_if_current(&holders, ttl, self.time, self.context.identity).await?,
-        ))
+        let &CommandContext { identity, time, .. } = self.context;
+        Ok(to_effect_outcome(self.server.calls.renew_if_current(&holders, ttl, time, identity).await?))
     }
 
     /// Describes the client for the grant's metadata, which `leasehold get` displays.

@@ -1,6 +1,7 @@
 //! The replies to `INFO` and `ROLE`.
 
 use std::fmt::Write as _;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_redis::Reply;
 
@@ -39,41 +40,34 @@ pub(super) fn role_reply() -> Reply {
 type SectionFields = Vec<(&'static str, String)>;
 
 fn sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {
-    let stats = server.stats();
+    let stats = &server.stats;
+    let read = |count: &AtomicU64| count.load(Ordering::Relaxed).to_string();
+    let general = vec![
+        ("redis_version", REDIS_VERSION.into()),
+        ("redis_mode", "standalone".into()),
+        ("server_name", "leasehold".into()),
+        ("leasehold_version", env!("CARGO_PKG_VERSION").into()),
+        ("node_id", server.calls.node().id().to_string()),
+        ("process_id", std::process::id().to_string()),
+        ("tcp_port", server.port.to_string()),
+    ];
+    let clients = vec![
+        ("connected_clients", read(&stats.connected_clients)),
+        ("maxclients", server.options().connections_max.to_string()),
+        ("blocked_clients", "0".into()),
+    ];
+    let persistence = ["loading", "async_loading", "rdb_bgsave_in_progress"].map(|name| (name, "0".into()));
+    let totals = vec![
+        ("total_connections_received", read(&stats.total_connections)),
+        ("total_commands_processed", read(&stats.total_commands)),
+        ("rejected_connections", read(&stats.rejected_connections)),
+        ("number_of_cached_scripts", server.scripts.len().to_string()),
+    ];
     [
-        (
-            "Server",
-            vec![
-                ("redis_version", REDIS_VERSION.into()),
-                ("redis_mode", "standalone".into()),
-                ("server_name", "leasehold".into()),
-                ("leasehold_version", env!("CARGO_PKG_VERSION").into()),
-                ("node_id", server.node_id().to_string()),
-                ("process_id", std::process::id().to_string()),
-                ("tcp_port", server.port().to_string()),
-            ],
-        ),
-        (
-            "Clients",
-            vec![
-                ("connected_clients", stats.connected_clients.to_string()),
-                ("maxclients", server.options().connections_max.to_string()),
-                ("blocked_clients", "0".into()),
-            ],
-        ),
-        (
-            "Persistence",
-            vec![("loading", "0".into()), ("async_loading", "0".into()), ("rdb_bgsave_in_progress", "0".into())],
-        ),
-        (
-            "Stats",
-            vec![
-                ("total_connections_received", stats.total_connections.to_string()),
-                ("total_commands_processed", stats.total_commands.to_string()),
-                ("rejected_connections", stats.rejected_connections.to_string()),
-                ("number_of_cached_scripts", server.scripts().len().to_string()),
-            ],
-        ),
+        ("Server", general),
+        ("Clients", clients),
+        ("Persistence", persistence.into()),
+        ("Stats", totals),
         ("Replication", vec![("role", "master".into()), ("connected_slaves", "0".into())]),
         ("Cluster", vec![("cluster_enabled", "0".into())]),
     ]

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
-use futures_util::future::{MaybeDone, maybe_done};
+use futures_util::future::{MaybeDone, maybe_done, poll_immediate};
 
 /// Maximum number of concurrent commands per connection.
 const PIPELINE_DEPTH_MAX: usize = 64;
@@ -90,11 +90,7 @@ impl<F: Future> Pipeline<F> {
         self.started_count += 1;
         self.keys.extend(keys);
         let mut command = Box::pin(maybe_done(command));
-        poll_fn(|context| {
-            let _poll = command.as_mut().poll(context);
-            Poll::Ready(())
-        })
-        .await;
+        poll_immediate(command.as_mut()).await;
         self.in_flight.push_back(command);
     }
 

@@ -6,7 +6,7 @@ use leasehold_redis::Effect;
 use leasehold_state_machine::Limits;
 use tracing::warn;
 
-use super::errors::CommandError;
+use super::errors::{CommandError, Result};
 use super::execute::CommandContext;
 use crate::metrics::{self, Api};
 use crate::options::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
@@ -27,7 +27,7 @@ pub(super) fn resolve_ttl(
     requested_ms: Option<u64>,
     options: &RedisOptions,
     limits: &Limits,
-) -> Result<(u64, Option<PolicyWaiver>), CommandError> {
+) -> Result<(u64, Option<PolicyWaiver>)> {
     let default_ms = match (requested_ms, options.set_without_ttl) {
         (Some(ttl_ms), _) => return Ok((ttl_ms, None)),
         (None, SetWithoutTtl::Cap(cap)) => u64::try_from(cap.as_millis()).unwrap_or(u64::MAX),
@@ -45,10 +45,7 @@ pub(super) fn resolve_ttl(
 
 /// Applies the policy to the keys that an effect modifies without comparing their owner. Returns those keys if the
 /// policy allows it, and an error otherwise.
-pub(super) fn enforce_owner_check<'a>(
-    effect: &'a Effect,
-    options: &RedisOptions,
-) -> Result<WaivedKeys<'a>, CommandError> {
+pub(super) fn enforce_owner_check<'a>(effect: &'a Effect, options: &RedisOptions) -> Result<WaivedKeys<'a>> {
     let (waiver, keys, verb) = match effect {
         Effect::Release { unchecked_keys, .. } => (DEL_WITHOUT_OWNER_CHECK, unchecked_keys, "deleting"),
         Effect::Extend { unchecked_keys, .. } => (EXPIRE_WITHOUT_OWNER_CHECK, unchecked_keys, "shortening the TTL of"),

@@ -52,88 +52,47 @@ const EXPENSIVE_SCRIPTS_PER_SECOND: u32 = 20;
 
 /// State shared by all Redis connections of a node.
 pub(super) struct RedisServer {
-    calls: Arc<CallHandler>,
-    node_id: u64,
-    port: u16,
-    accounts: Accounts,
-    scripts: ScriptCache,
-    connected_clients: AtomicU64,
-    total_connections: AtomicU64,
-    rejected_connections: AtomicU64,
-    total_commands: AtomicU64,
+    pub(super) calls: Arc<CallHandler>,
+    pub(super) port: u16,
+    pub(super) accounts: Accounts,
+    pub(super) scripts: ScriptCache,
+    pub(super) stats: ServerStats,
     connection_gauge: ConnectionGauge,
     pause_detector: Arc<PauseDetector>,
     pipeline_permits: Semaphore,
-    sentinel: SentinelMonitor,
+    pub(super) sentinel: SentinelMonitor,
     expensive_script_limiter: Arc<RateLimiter>,
 }
 
 /// Counters reported by `INFO`.
+#[derive(Default)]
 pub(super) struct ServerStats {
-    pub(super) connected_clients: u64,
-    pub(super) total_connections: u64,
-    pub(super) rejected_connections: u64,
-    pub(super) total_commands: u64,
+    pub(super) connected_clients: AtomicU64,
+    pub(super) total_connections: AtomicU64,
+    pub(super) rejected_connections: AtomicU64,
+    pub(super) total_commands: AtomicU64,
 }
 
 impl RedisServer {
     fn new(calls: Arc<CallHandler>, address: Option<SocketAddr>) -> Arc<Self> {
-        let (node, options) = (calls.node().clone(), &calls.options().redis);
-        let (node_id, port) = (node.id(), address.map_or(0, |address| address.port()));
+        let options = &calls.options().redis;
         let own_address = options.advertise.clone().or(address.map(|address| address.to_string())).unwrap_or_default();
-        let sentinel = SentinelMonitor::new(node, own_address);
-        let accounts = Accounts::new(options);
-        let scripts = ScriptCache::new(options.scripts_max, options.scripts_bytes_max);
-        let zero = AtomicU64::default;
-        let (connected_clients, total_connections, rejected_connections, total_commands) =
-            (zero(), zero(), zero(), zero());
-        let pause_detector = Arc::new(PauseDetector::new());
-        let (connection_gauge, pipeline_permits) =
-            (ConnectionGauge::for_api(Api::Redis), Semaphore::new(PIPELINED_COMMANDS_MAX));
         Arc::new(Self {
+            port: address.map_or(0, |address| address.port()),
+            sentinel: SentinelMonitor::new(calls.node().clone(), own_address),
+            accounts: Accounts::new(options),
+            scripts: ScriptCache::new(options.scripts_max, options.scripts_bytes_max),
             calls,
-            node_id,
-            port,
-            accounts,
-            scripts,
-            connected_clients,
-            total_connections,
-            rejected_connections,
-            total_commands,
-            connection_gauge,
-            pause_detector,
-            pipeline_permits,
-            sentinel,
+            stats: ServerStats::default(),
+            pause_detector: Arc::new(PauseDetector::new()),
+            connection_gauge: ConnectionGauge::for_api(Api::Redis),
+            pipeline_permits: Semaphore::new(PIPELINED_COMMANDS_MAX),
             expensive_script_limiter: RateLimiter::new(Duration::from_secs(1) / 4),
         })
     }
 
-    pub(super) fn calls(&self) -> &CallHandler {
-        &self.calls
-    }
-
     pub(super) fn options(&self) -> &RedisOptions {
         &self.calls.options().redis
-    }
-
-    pub(super) fn node_id(&self) -> u64 {
-        self.node_id
-    }
-
-    pub(super) fn port(&self) -> u16 {
-        self.port
-    }
-
-    pub(super) fn accounts(&self) -> &Accounts {
-        &self.accounts
-    }
-
-    pub(super) fn scripts(&self) -> &ScriptCache {
-        &self.scripts
-    }
-
-    pub(super) fn sentinel(&self) -> &SentinelMonitor {
-        &self.sentinel
     }
 
     /// Returns a permit to run a command concurrently with an earlier one on its connection, or `None` if the node-wide
@@ -154,23 +113,13 @@ impl RedisServer {
     }
 
     pub(super) fn count_command(&self) {
-        self.total_commands.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn stats(&self) -> ServerStats {
-        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        ServerStats {
-            connected_clients: read(&self.connected_clients),
-            total_connections: read(&self.total_connections),
-            rejected_connections: read(&self.rejected_connections),
-            total_commands: read(&self.total_commands),
-        }
+        self.stats.total_commands.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns a new connection id and a guard that counts the connection as open until it is dropped.
     fn track_connection(self: &Arc<Self>) -> (u64, TrackedConnection) {
-        self.connected_clients.fetch_add(1, Ordering::Relaxed);
-        let id = self.total_connections.fetch_add(1, Ordering::Relaxed) + 1;
+        self.stats.connected_clients.fetch_add(1, Ordering::Relaxed);
+        let id = self.stats.total_connections.fetch_add(1, Ordering::Relaxed) + 1;
         (id, TrackedConnection { server: Arc::clone(self), _gauge_guard: self.connection_gauge.track() })
     }
 }
@@ -183,7 +132,7 @@ struct TrackedConnection {
 
 impl Drop for TrackedConnection {
     fn drop(&mut self) {
-        self.server.connected_clients.fetch_sub(1, Ordering::Relaxed);
+        self.server.stats.connected_clients.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -202,7 +151,7 @@ pub(crate) async fn serve(
     let max = server.options().connections_max;
     let (slots, open_connections) = (ConnectionSlots::new(max), watch::Sender::new(()));
     let rejections = RejectionLog::default();
-    let security = server.calls().options().security.clone();
+    let security = server.calls.options().security.clone();
     let tls_port = security.map(|security| security.port(Protocol::Redis, Api::Redis.name()));
     loop {
         // Yield so that a burst of connections does not starve other tasks, and an evicted connection can close before
@@ -224,7 +173,7 @@ pub(crate) async fn serve(
         };
         let is_low_on_descriptors = is_near_fd_limit();
         let Some(slot) = slots.allocate(is_low_on_descriptors, &abort) else {
-            server.rejected_connections.fetch_add(1, Ordering::Relaxed);
+            server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, max, "rejected a connection");
             if is_low_on_descriptors {
                 rejections.record(&LOW_DESCRIPTORS_MESSAGE);
@@ -236,7 +185,7 @@ pub(crate) async fn serve(
             continue;
         };
         let Some(disconnect) = contact.disconnect_token() else {
-            server.rejected_connections.fetch_add(1, Ordering::Relaxed);
+            server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, "rejected a connection: no leader is known");
             let _sent = stream.try_write(NO_LEADER_REPLY);
             continue;

@@ -49,12 +49,8 @@ struct ClientStreamInner {
 impl ClientStream {
     pub(super) fn new(stream: TcpStream, pause_detector: Arc<PauseDetector>) -> Self {
         let earliest_arrival = Mutex::new(deadline_after(Duration::ZERO));
-        Self(Arc::new(ClientStreamInner {
-            stream,
-            pause_detector,
-            earliest_arrival,
-            expects_close_notify: AtomicBool::new(false),
-        }))
+        let expects_close_notify = AtomicBool::new(false);
+        Self(Arc::new(ClientStreamInner { stream, pause_detector, earliest_arrival, expects_close_notify }))
     }
 
     /// Records that the client will send a TLS `close_notify` before it closes the connection.

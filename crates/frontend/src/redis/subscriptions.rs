@@ -12,7 +12,7 @@ use bytes::Bytes;
 use leasehold_proto::v1::{EventType, WatchEvent, WatchRequest};
 use leasehold_redis::{Reply, Subscription};
 
-use super::errors::CommandError;
+use super::errors::{CommandError, Result};
 use super::sentinel::{MasterWatcher, SWITCH_MASTER_CHANNEL, SentinelClient};
 use super::server::RedisServer;
 use crate::auth::ClientContext;
@@ -48,10 +48,7 @@ impl Subscriptions {
     }
 
     /// Rejects a subscription that would exceed the limits on name length or count.
-    pub(super) fn check_limits(
-        &self,
-        Subscription { is_subscribe, names, .. }: &Subscription,
-    ) -> Result<(), CommandError> {
+    pub(super) fn check_limits(&self, Subscription { is_subscribe, names, .. }: &Subscription) -> Result<()> {
         let problem = match () {
             () if !is_subscribe => return Ok(()),
             () if names.iter().any(|name| name.len() > CHANNEL_BYTES_MAX) => {
@@ -72,22 +69,17 @@ impl Subscriptions {
         client: ClientContext,
         namespace: &str,
         time: CallTiming,
-    ) -> Result<(), CommandError> {
+    ) -> Result<()> {
         if self.watcher.is_none() {
             let request = WatchRequest { namespace: namespace.to_owned(), ..Default::default() };
-            self.watcher = Some(server.calls().watch(request, time, client).await?);
+            self.watcher = Some(server.calls.watch(request, time, client).await?);
         }
         Ok(())
     }
 
     /// Subscribes or unsubscribes. The client is notified of every release and master change that follows the reply.
-    pub(super) async fn apply(
-        &mut self,
-        server: &RedisServer,
-        client: SentinelClient,
-        command: &Subscription,
-    ) -> Reply {
-        let Subscription { is_subscribe, is_pattern, names } = command;
+    pub(super) async fn apply(&mut self, server: &RedisServer, client: SentinelClient, change: &Subscription) -> Reply {
+        let Subscription { is_subscribe, is_pattern, names } = change;
         // Without names, the command removes all subscriptions of its kind. It gets a reply even if there are none.
         let mut names: Vec<Option<Bytes>> = names.iter().cloned().map(Some).collect();
         if names.is_empty() {
@@ -97,11 +89,11 @@ impl Subscriptions {
         if names.is_empty() {
             names.push(None);
         }
-        let replies = names.into_iter().map(|name| self.apply_one(command, name)).collect();
+        let replies = names.into_iter().map(|name| self.apply_one(change, name)).collect();
         if !self.channels.iter().any(Channel::matches_switch_master) {
             self.master_watcher = None;
         } else if *is_subscribe && self.master_watcher.is_none() {
-            self.master_watcher = Some(MasterWatcher::new(server.sentinel(), client).await);
+            self.master_watcher = Some(MasterWatcher::new(&server.sentinel, client).await);
         }
         if self.channels.is_empty() {
             self.watcher = None;
@@ -156,10 +148,8 @@ fn is_release(event: &WatchEvent) -> bool {
 
 /// Waits for the client's master to change. Never resolves if there is no watcher.
 async fn next_master_switch(master_watcher: &mut Option<MasterWatcher>) -> String {
-    match master_watcher {
-        Some(master_watcher) => master_watcher.next().await,
-        None => pending().await,
-    }
+    let Some(master_watcher) = master_watcher else { return pending().await };
+    master_watcher.next().await
 }
 
 impl Channel {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use leasehold_redis::{Budget, Command, CommandRejection, Entry, Evaluation, Reply, Request, Transaction, parse};
 use leasehold_state_machine::{FencingToken, HolderSummary};
 
-use super::errors::{self, CommandError};
+use super::errors::{self, CommandError, Result};
 use super::server::RedisServer;
 
 const TRANSACTION_COMMANDS_MAX: usize = 512;
@@ -113,7 +113,7 @@ impl TransactionState {
         }
     }
 
-    pub(super) fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, CommandError> {
+    pub(super) fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply> {
         let Some(queue) = &mut self.queue else { return Ok(Reply::Error("ERR no transaction in progress".into())) };
         let added = queue.enqueue(server, request);
         queue.has_rejected_command |= !matches!(added, Ok(Reply::Status(_)));
@@ -193,46 +193,34 @@ impl TransactionState {
 }
 
 impl CommandQueue {
-    fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, CommandError> {
+    fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply> {
         self.command_count += 1;
         self.bytes += request.words.iter().map(Bytes::len).sum::<usize>();
         if self.command_count > TRANSACTION_COMMANDS_MAX || self.bytes > TRANSACTION_BYTES_MAX {
             // The queued commands will never run, so free them.
             self.transaction = Transaction::default();
-            return Err(CommandError::rejected(
-                "transaction_length",
-                format_args!(
-                    "a transaction can have at most {TRANSACTION_COMMANDS_MAX} commands and {TRANSACTION_BYTES_MAX} bytes"
-                ),
-            ));
+            let problem = format!(
+                "a transaction can have at most {TRANSACTION_COMMANDS_MAX} commands and {TRANSACTION_BYTES_MAX} bytes"
+            );
+            return Err(CommandError::rejected("transaction_length", problem));
         }
-        let reply = match parse(&request.deep_copy()) {
-            Ok(Command::Keys(command)) => {
-                self.transaction.add_command(&command);
-                return Ok(queued_reply());
-            }
+        match parse(&request.deep_copy()) {
+            Ok(Command::Keys(command)) => self.transaction.add_command(&command),
             Ok(Command::Eval { body, keys, args }) => {
-                let (_, script) = server.scripts().load(&body)?;
+                let (_, script) = server.scripts.load(&body)?;
                 self.transaction.add_script((*script).clone(), keys, args);
-                return Ok(queued_reply());
             }
             Ok(Command::EvalSha { sha1, keys, args }) => {
-                let Some(script) = server.scripts().get(sha1) else { return Ok(errors::no_script_reply()) };
+                let Some(script) = server.scripts.get(sha1) else { return Ok(errors::no_script_reply()) };
                 self.transaction.add_script((*script).clone(), keys, args);
-                return Ok(queued_reply());
             }
-            Ok(Command::Ping(None)) => Reply::Status("PONG".into()),
-            Ok(Command::Ping(Some(text)) | Command::Echo(text)) => Reply::Bulk(text),
-            Ok(Command::Select | Command::Unwatch) => Reply::ok(),
+            Ok(Command::Ping(None)) => self.transaction.add_reply(Reply::Status("PONG".into())),
+            Ok(Command::Ping(Some(text)) | Command::Echo(text)) => self.transaction.add_reply(Reply::Bulk(text)),
+            Ok(Command::Select | Command::Unwatch) => self.transaction.add_reply(Reply::ok()),
             Ok(Command::SelectNonZero(_)) => return Ok(errors::no_such_database_reply()),
             Ok(_) => return Ok(Reply::Error("ERR Command not allowed inside a transaction".into())),
             Err(error) => return Ok(error),
-        };
-        self.transaction.add_reply(reply);
-        Ok(queued_reply())
+        }
+        Ok(Reply::Status("QUEUED".into()))
     }
-}
-
-fn queued_reply() -> Reply {
-    Reply::Status("QUEUED".into())
 }

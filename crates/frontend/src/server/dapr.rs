@@ -2,23 +2,20 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, FutureExt, try_join_all};
+use futures_util::future::{FutureExt, try_join_all};
 use leasehold_platform::net::Listener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tonic::transport::server::Router;
 use tonic_health::server::HealthReporter;
 
 use super::dapr_listeners::{BoundListener, DaprListeners};
 use super::origin::with_origin_check;
 use super::plaintext::with_tls_check;
-use super::{FrontendError, grpc};
+use super::{FrontendError, ServerFuture, grpc};
 use crate::accept::connections::Acceptor;
 use crate::calls::NodeHealth;
 use crate::dapr::{DaprLocks, grpc_service, routes};
 use crate::metrics::Api;
-
-type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
 
 /// Serves the listeners until `stop` is canceled or one of them fails.
 pub(super) fn serve(
@@ -32,31 +29,23 @@ pub(super) fn serve(
     let mut servers: Vec<ServerFuture> = Vec::new();
     for BoundListener { grpc, http, app_id } in listeners.0 {
         if let Some(grpc) = grpc {
-            let router = grpc_router(locks, app_id.clone(), health_reporter)?;
+            let services = Routes::new(grpc_service(Arc::clone(locks), app_id.clone()))
+                .add_service(grpc::health_service(health_reporter))
+                .add_service(grpc::reflection().build_v1()?)
+                .add_service(grpc::reflection().build_v1alpha()?);
+            let router = grpc::build_server(services, &locks.calls);
             let incoming = connections(Api::DaprGrpc, grpc.into()).into_stream();
             let grpc = router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
             servers.push(async { Ok(grpc.await?) }.boxed());
         }
         if let Some(http) = http {
             let router = routes(Arc::clone(locks), health.clone(), app_id);
-            let options = locks.calls().options();
+            let options = locks.calls.options();
             let router = with_origin_check(with_tls_check(options.security.as_ref(), router), &options.http_origins);
             let connections = connections(Api::DaprHttp, http.into());
             servers
-                .push(super::http::serve(connections, router, Arc::clone(locks.calls()), stop.clone()).map(Ok).boxed());
+                .push(super::http::serve(connections, router, Arc::clone(&locks.calls), stop.clone()).map(Ok).boxed());
         }
     }
     Ok(async { try_join_all(servers).await.map(|_| ()) })
-}
-
-fn grpc_router(
-    locks: &Arc<DaprLocks>,
-    app_id: Option<Arc<str>>,
-    health_reporter: &HealthReporter,
-) -> Result<Router, FrontendError> {
-    let routes = Routes::new(grpc_service(Arc::clone(locks), app_id))
-        .add_service(grpc::health_service(health_reporter))
-        .add_service(grpc::reflection().build_v1()?)
-        .add_service(grpc::reflection().build_v1alpha()?);
-    Ok(grpc::build_server(routes, locks.calls()))
 }

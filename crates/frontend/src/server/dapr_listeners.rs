@@ -61,11 +61,8 @@ impl DaprListeners {
     pub fn addresses(&self) -> io::Result<Vec<DaprAddresses>> {
         let address = |listener: &Option<TcpListener>| listener.as_ref().map(TcpListener::local_addr).transpose();
         let addresses = |bound: &BoundListener| {
-            Ok(DaprAddresses {
-                grpc: address(&bound.grpc)?,
-                http: address(&bound.http)?,
-                app_id: bound.app_id.as_deref().map(str::to_owned),
-            })
+            let app_id = bound.app_id.as_deref().map(str::to_owned);
+            Ok(DaprAddresses { grpc: address(&bound.grpc)?, http: address(&bound.http)?, app_id })
         };
         self.0.iter().map(addresses).collect()
     }
@@ -73,8 +70,6 @@ impl DaprListeners {
 
 async fn bind(field: &str, address: Option<&String>) -> Result<Option<TcpListener>, ListenError> {
     let Some(address) = address else { return Ok(None) };
-    match names::bind(address).await {
-        Ok(listener) => Ok(Some(listener)),
-        Err(source) => Err(ListenError { field: field.to_owned(), address: address.clone(), source }),
-    }
+    let to_error = |source| ListenError { field: field.to_owned(), address: address.clone(), source };
+    names::bind(address).await.map(Some).map_err(to_error)
 }

@@ -11,7 +11,7 @@ use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
-use tonic_health::server::HealthReporter;
+use tonic_health::server::{HealthReporter, HealthService};
 
 use super::FrontendError;
 use super::grpc_health::HealthHandler;
@@ -72,7 +72,7 @@ pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
 }
 
 pub(super) fn health_service(health: &HealthReporter) -> HealthServer<HealthHandler> {
-    HealthServer::new(HealthHandler::new(health))
+    HealthServer::new(HealthHandler(HealthService::from_health_reporter(health.clone())))
 }
 
 /// Returns a reflection builder with the services that are common to all gRPC ports.

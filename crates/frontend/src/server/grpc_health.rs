@@ -8,16 +8,10 @@ use futures_util::{Stream, StreamExt, stream};
 use tonic::{Code, Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
-use tonic_health::server::{HealthReporter, HealthService};
+use tonic_health::server::HealthService;
 
 /// Wraps tonic's health service and overrides `Watch`.
-pub(super) struct HealthHandler(HealthService);
-
-impl HealthHandler {
-    pub(super) fn new(reporter: &HealthReporter) -> Self {
-        Self(HealthService::from_health_reporter(reporter.clone()))
-    }
-}
+pub(super) struct HealthHandler(pub(super) HealthService);
 
 #[tonic::async_trait]
 impl health_server::Health for HealthHandler {

@@ -31,10 +31,8 @@ pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, calls: Arc<Cal
     let routes = gate::with_gate(routes, &calls).with_state(());
     let open_connections = watch::Sender::new(());
     while let Some((connection, address)) = stop.run_until_cancelled(acceptor.accept()).await {
-        let (peer, shutdown) = (
-            connection.peer(address),
-            ShutdownHandle { stop: stop.clone(), _drain_guard: open_connections.subscribe() },
-        );
+        let peer = connection.peer(address);
+        let shutdown = ShutdownHandle { stop: stop.clone(), _drain_guard: open_connections.subscribe() };
         runtime::spawn(serve_connection(connection, peer, routes.clone(), shutdown));
     }
     drop(acceptor);
@@ -62,11 +60,8 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, sh
     });
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().max_buf_size(READ_BUFFER_BYTES_MAX);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    let mut http2 = builder.http2();
+    http2.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE_INTERVAL).keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
     let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(connection), service));
     // An error only means that the client's connection broke, so it is ignored.
     if stop.run_until_cancelled(serving.as_mut()).await.is_none() {

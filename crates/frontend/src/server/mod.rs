@@ -14,7 +14,7 @@ mod plaintext;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, Security};
 use leasehold_platform::simulation;
@@ -74,10 +74,9 @@ pub enum FrontendError {
     /// The gRPC server failed.
     #[error("the gRPC server stopped: {0}")]
     Grpc(#[from] tonic::transport::Error),
-    /// The HTTP server failed.
-    #[error("the HTTP server stopped: {0}")]
-    Http(#[from] std::io::Error),
 }
+
+type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
 
 /// Forwards applied events to waits and watches, and enforces TLS on the peer port.
 #[derive(Debug)]
@@ -162,12 +161,7 @@ impl Frontend {
     }
 
     /// Boxed, so that the servers are compiled only in this crate, and not again in each crate that awaits them.
-    fn run_boxed(
-        self,
-        listeners: Listeners,
-        node: Node,
-        shutdown: CancellationToken,
-    ) -> BoxFuture<'static, Result<(), FrontendError>> {
+    fn run_boxed(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> ServerFuture {
         Box::pin(self.serve(listeners, node, shutdown))
     }
 
@@ -195,7 +189,7 @@ impl Frontend {
             &background,
         );
         let health_reporter = HealthReporter::new();
-        let dapr_locks = crate::dapr::DaprLocks::new(Arc::clone(&calls), node.id());
+        let dapr_locks = crate::dapr::DaprLocks::new(Arc::clone(&calls));
         let grpc_routes = grpc::client_port_routes(Arc::clone(&calls), &health_reporter, stop.clone())?
             .add_service(crate::dapr::grpc_service(Arc::clone(&dapr_locks), None));
 
@@ -225,10 +219,9 @@ impl Frontend {
         runtime::spawn(monitor.run(node, stop.clone()));
 
         let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&calls), abort.clone());
-        let grpc = grpc::build_server(grpc_routes, &calls).serve_with_incoming_shutdown(
-            connections(Api::Grpc, listeners.grpc).into_stream(),
-            stop.clone().cancelled_owned(),
-        );
+        let grpc_server = grpc::build_server(grpc_routes, &calls);
+        let incoming = connections(Api::Grpc, listeners.grpc).into_stream();
+        let grpc = grpc_server.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
         let http = http::serve(connections(Api::Http, listeners.http), http_router, Arc::clone(&calls), stop.clone());
         let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, &health_reporter, connections, &stop)?;
 
@@ -239,11 +232,7 @@ impl Frontend {
             Ok(())
         };
 
-        let serve = async {
-            let grpc = async { grpc.await.map_err(FrontendError::from) };
-            let http = http.map(Ok);
-            tokio::try_join!(grpc, http, dapr, redis).map(|_| ())
-        };
+        let serve = async { tokio::try_join!(grpc.err_into::<FrontendError>(), http.map(Ok), dapr, redis).map(|_| ()) };
         let shutdown_timeout = async {
             stop.cancelled().await;
             info!("frontend stopping");

@@ -37,16 +37,13 @@ pub(crate) type ResponseStream = ReceiverStream<Result<v1::ConnectResponse, Stat
 
 /// Spawns a task that serves one stream until it ends, fails, or `stop` is canceled. The task holds the permit until
 /// then.
-pub(crate) fn serve_stream<R>(
+pub(crate) fn serve_stream(
     calls: Arc<CallHandler>,
-    requests: R,
+    requests: impl Stream<Item = Result<v1::ConnectRequest, Status>> + Send + Unpin + 'static,
     client: ClientContext,
     permit: CallPermit,
     stop: CancellationToken,
-) -> ResponseStream
-where
-    R: Stream<Item = Result<v1::ConnectRequest, Status>> + Send + Unpin + 'static,
-{
+) -> ResponseStream {
     let (sender, responses) = mpsc::channel(QUEUED_MESSAGES_MAX);
     runtime::spawn(async move {
         let mut task = StreamTask::new(calls, client, permit);

@@ -44,35 +44,26 @@ pub(super) async fn execute(
         Request::Renew(renew) => renew.leases.len() > SMALL_RENEWAL_LEASES_MAX,
         _ => false,
     };
-    let body = dispatch(calls, request, time, client).await;
+    let body = match request {
+        Request::Cancel(message) => calls.cancel_acquire(message, time, client).await.map(Body::Cancel),
+        Request::Renew(message) => calls.renew(message, time, client).await.map(Body::Renew),
+        Request::CloseLease(message) => calls.close_lease(message, time, client).await.map(Body::CloseLease),
+        Request::Get(message) => calls.get(message, time, client).await.map(Body::Get),
+        Request::List(message) => calls.list(message, time, client).await.map(Body::List),
+        Request::OpenSession(message) => calls.open_session(message, time, client).await.map(Body::OpenSession),
+        Request::SetValue(message) => calls.set_value(message, time, client).await.map(Body::SetValue),
+        Request::ForceRelease(message) => calls.force_release(message, time, client).await.map(Body::ForceRelease),
+        Request::CheckToken(message) => calls.check_token(message, time, client).await.map(Body::CheckToken),
+        Request::GetSession(message) => calls.get_session(message, time, client).await.map(Body::GetSession),
+        Request::ListSessions(message) => calls.list_sessions(message, time, client).await.map(Body::ListSessions),
+        Request::Acquire(_) | Request::Release(_) | Request::Watch(_) | Request::StopWatch(_) => {
+            unreachable!("the task of the stream carries these out itself")
+        }
+    };
     let is_large = may_be_large && body.is_ok();
     call.finish(&client, &body);
     let pending = PendingResponse::new(id, body.map(|body| (body, None)));
     if is_large { pending.mark_replaceable() } else { pending }
-}
-
-async fn dispatch(
-    calls: &CallHandler,
-    request: Request,
-    time: CallTiming,
-    client: ClientContext,
-) -> Result<Body, CallError> {
-    Ok(match request {
-        Request::Cancel(message) => Body::Cancel(calls.cancel_acquire(message, time, client).await?),
-        Request::Renew(message) => Body::Renew(calls.renew(message, time, client).await?),
-        Request::CloseLease(message) => Body::CloseLease(calls.close_lease(message, time, client).await?),
-        Request::Get(message) => Body::Get(calls.get(message, time, client).await?),
-        Request::List(message) => Body::List(calls.list(message, time, client).await?),
-        Request::OpenSession(message) => Body::OpenSession(calls.open_session(message, time, client).await?),
-        Request::SetValue(message) => Body::SetValue(calls.set_value(message, time, client).await?),
-        Request::ForceRelease(message) => Body::ForceRelease(calls.force_release(message, time, client).await?),
-        Request::CheckToken(message) => Body::CheckToken(calls.check_token(message, time, client).await?),
-        Request::GetSession(message) => Body::GetSession(calls.get_session(message, time, client).await?),
-        Request::ListSessions(message) => Body::ListSessions(calls.list_sessions(message, time, client).await?),
-        Request::Acquire(_) | Request::Release(_) | Request::Watch(_) | Request::StopWatch(_) => {
-            unreachable!("the task of the stream carries these out itself")
-        }
-    })
 }
 
 /// Records the result of an acquire and builds its response.
@@ -88,12 +79,7 @@ pub(super) fn finish_acquire(
     }
     // A denial lists the holders or a deadlock cycle.
     let may_be_large = acquired.as_ref().is_ok_and(GuardedResponse::is_denied);
-    let pending = PendingResponse::new(
-        id,
-        acquired.map(|acquired| {
-            let (response, guard) = acquired.into_parts();
-            (Body::Acquire(response), guard)
-        }),
-    );
+    let parts = acquired.map(GuardedResponse::into_parts);
+    let pending = PendingResponse::new(id, parts.map(|(response, guard)| (Body::Acquire(response), guard)));
     if may_be_large { pending.mark_replaceable() } else { pending }
 }

@@ -54,12 +54,6 @@ struct FinishedOperation {
     was_wait: bool,
 }
 
-impl From<PendingResponse> for FinishedOperation {
-    fn from(response: PendingResponse) -> Self {
-        Self { response, was_wait: false }
-    }
-}
-
 pub(super) struct StreamTask {
     calls: Arc<CallHandler>,
     /// Operations that have been read but not started.
@@ -94,14 +88,12 @@ impl StreamTask {
         }
     }
 
-    pub(super) async fn run<R>(
+    pub(super) async fn run(
         &mut self,
-        mut requests: R,
+        mut requests: impl Stream<Item = Result<v1::ConnectRequest, Status>> + Send + Unpin,
         sender: mpsc::Sender<Result<v1::ConnectResponse, Status>>,
         stop: CancellationToken,
-    ) where
-        R: Stream<Item = Result<v1::ConnectRequest, Status>> + Send + Unpin,
-    {
+    ) {
         let mut disconnected = pin!(sender.closed());
         let mut stopped = pin!(stop.cancelled());
         let mut is_reading = true;
@@ -247,7 +239,8 @@ impl StreamTask {
             request => {
                 let client = self.client;
                 self.running.push(Box::pin(async move {
-                    operations::execute(&calls, id, call, request, time, client).await.into()
+                    let response = operations::execute(&calls, id, call, request, time, client).await;
+                    FinishedOperation { response, was_wait: false }
                 }));
             }
         }
@@ -284,8 +277,8 @@ impl StreamTask {
                 CommandKind::Release(pending) if PendingRelease::lacks_reason(&submitted) => {
                     let (calls, client) = (Arc::clone(&self.calls), self.client);
                     self.running.push(Box::pin(async move {
-                        finish_release(id, call, &client, calls.release_response_with_reasons(pending, submitted).await)
-                            .into()
+                        let released = calls.release_response_with_reasons(pending, submitted).await;
+                        FinishedOperation { response: finish_release(id, call, &client, released), was_wait: false }
                     }));
                 }
                 CommandKind::Release(pending) => {

@@ -3,20 +3,18 @@
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use leasehold_platform::settings::Secret;
-use leasehold_state_machine::{LEVEL_ACCESS, Role};
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::accept::connections::Peer;
 use crate::accept::streaming::StreamingFlag;
 use crate::auth::{ClientContext, bearer_token, has_token_prefix, principal_for_token};
-use crate::calls::{CallHandler, CallTiming};
-use crate::error::CallError;
+use crate::calls::CallHandler;
 use crate::metrics::Api;
 
 pub(super) struct HttpClient {
     pub(super) identity: ClientContext,
     /// Whether the request carried the console password.
-    has_console_password: bool,
+    pub(super) has_console_password: bool,
     /// Used to mark the client's connection as carrying a streaming response.
     pub(super) streaming: StreamingFlag,
 }
@@ -38,30 +36,6 @@ impl HttpClient {
             has_console_password,
             streaming: peer.streaming,
         }
-    }
-
-    /// Rejects a client that may not force-release locks or close sessions. Over HTTP this always requires credentials,
-    /// even if the cluster does not require tokens.
-    pub(super) async fn authorize_operator(
-        &self,
-        calls: &CallHandler,
-        namespace: &str,
-        time: CallTiming,
-    ) -> Result<(), CallError> {
-        let check = || {
-            let state = calls.node().state();
-            match self.identity.principal {
-                // Below this format level, the cluster does not support tokens.
-                Some(_) if state.level() >= LEVEL_ACCESS => self.identity.check_role(&state, Role::Admin, namespace),
-                _ if self.has_console_password && !state.is_token_required() => Ok(()),
-                _ => Err(CallError::AdminRequired),
-            }
-        };
-        if self.identity.principal.is_some() && check().is_err() {
-            // This node may not have applied the token's creation yet.
-            calls.read_barrier(time).await?;
-        }
-        check()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 
 use foldhash::fast::{FixedState, RandomState};
-use leasehold_proto::v1;
+use leasehold_proto::v1::WatchEvent;
 use parking_lot::Mutex;
 
 /// Capacity of the cache. It is direct-mapped, so a new event evicts the one in its slot.
@@ -15,15 +15,11 @@ const TEXT_BYTES_MAX: usize = 1_024;
 /// Recent events and their encodings. A lookup compares the whole event, because different subscribers may see
 /// different fields.
 #[derive(Default)]
-pub(super) struct EventCache(Mutex<HashMap<u64, (v1::WatchEvent, String), RandomState>>);
+pub(super) struct EventCache(Mutex<HashMap<u64, (WatchEvent, String), RandomState>>);
 
 impl EventCache {
     /// Returns the concatenated encodings of `events`, calling `encode` on each cache miss.
-    pub(super) fn encode_all(
-        &self,
-        events: Vec<v1::WatchEvent>,
-        mut encode: impl FnMut(&v1::WatchEvent) -> String,
-    ) -> String {
+    pub(super) fn encode_all(&self, events: Vec<WatchEvent>, mut encode: impl FnMut(&WatchEvent) -> String) -> String {
         let (mut slots, mut output) = (self.0.lock(), String::new());
         for event in events {
             let revision = event.revision.map(|revision| (revision.index, revision.ordinal));
@@ -50,7 +46,7 @@ mod tests {
     fn identical_events_are_encoded_once() {
         let (cache, mut encoded) = (EventCache::default(), 0);
         for (lease, owner) in [("7", "a"), ("7", "a"), ("", "a"), ("", "a"), ("", "")] {
-            let event = v1::WatchEvent { lease: lease.into(), owner: owner.into(), ..Default::default() };
+            let event = WatchEvent { lease: lease.into(), owner: owner.into(), ..Default::default() };
             let text = cache.encode_all(vec![event], |event| {
                 encoded += 1;
                 format!("{}/{}", event.lease, event.owner)

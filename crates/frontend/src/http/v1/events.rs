@@ -13,15 +13,15 @@ use leasehold_proto::v1::watch_request::Target;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::error::{HttpError, StreamEndJson};
+use super::error::StreamEndJson;
 use super::event_cache::EventCache;
 use super::fields::JsonFields;
-use super::{LabeledResponse, RequestHandler};
+use super::{EndpointResult, LabeledResponse, RequestHandler};
 use crate::error::CallError;
 
 impl RequestHandler<'_> {
     /// Starts an event stream. The stream holds its permit and its watch until it ends or the client disconnects.
-    pub(super) async fn events(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn events(&self, mut fields: JsonFields) -> EndpointResult {
         let message = v1::WatchRequest {
             namespace: fields.take_string("namespace")?,
             target: parse_target(&mut fields)?,

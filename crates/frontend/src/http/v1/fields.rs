@@ -40,10 +40,8 @@ impl JsonFields {
         let Some(index) = self.remaining.iter().position(|(key, _)| names_match(key, name)) else { return Ok(None) };
         let (key, value) = self.remaining.swap_remove(index);
         if let Some((duplicate, _)) = self.remaining.iter().find(|(duplicate, _)| names_match(duplicate, name)) {
-            return Err(self.field_error(
-                name,
-                format!("given twice, as {} and {}", escape_truncated(&key), escape_truncated(duplicate)),
-            ));
+            let problem = format!("given twice, as {} and {}", escape_truncated(&key), escape_truncated(duplicate));
+            return Err(self.field_error(name, problem));
         }
         Ok(Some(value).filter(|value| !value.is_null()))
     }
@@ -100,11 +98,7 @@ impl JsonFields {
         let closest = self.known_names.iter().filter(is_similar).min_by_key(distance);
         let suggestion = closest.map_or(String::new(), |closest| format!(": did you mean {closest}?"));
         let all = if self.known_names.is_empty() { "none".to_owned() } else { self.known_names.join(", ") };
-        let name = escape_truncated(key);
-        Err(CallError::invalid(
-            format!("{}{name}", self.path_prefix),
-            format!("not a known field{suggestion} (fields: {all})"),
-        ))
+        Err(self.field_error(&escape_truncated(key), format!("not a known field{suggestion} (fields: {all})")))
     }
 
     pub(super) fn field_error(&self, name: &str, problem: String) -> CallError {

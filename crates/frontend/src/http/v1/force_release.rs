@@ -2,16 +2,15 @@
 
 use leasehold_json::{CloseSessionJson, ForceReleaseJson};
 use leasehold_proto::v1;
-use leasehold_state_machine::LeaseId;
+use leasehold_state_machine::{LEVEL_ACCESS, LeaseId, Role};
 
-use super::error::HttpError;
 use super::fields::JsonFields;
-use super::{LabeledResponse, RequestHandler};
+use super::{EndpointResult, LabeledResponse, RequestHandler};
 use crate::error::CallError;
 use crate::validate;
 
 impl RequestHandler<'_> {
-    pub(super) async fn force_release(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn force_release(&self, mut fields: JsonFields) -> EndpointResult {
         let message = v1::ForceReleaseRequest {
             namespace: validate::namespace(fields.take_string("namespace")?)?,
             name: fields.take_string("name")?,
@@ -19,19 +18,38 @@ impl RequestHandler<'_> {
             reason: fields.take_string("reason")?,
         };
         fields.finish()?;
-        let authorized = self.client.authorize_operator(self.calls, &message.namespace, self.time).await;
-        authorized.map_err(|error| error.with_lock(Some(&message.name)))?;
+        self.authorize_operator(&message.namespace).await.map_err(|error| error.with_lock(Some(&message.name)))?;
         let ended = self.calls.force_release(message, self.time, self.client.identity).await?;
         Ok(LabeledResponse::ok(&ForceReleaseJson::new(ended.released, ended.reason())))
     }
 
-    pub(super) async fn close_session(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn close_session(&self, mut fields: JsonFields) -> EndpointResult {
         let lease = fields.take_string("session")?;
         fields.finish()?;
         let namespace = self.session_namespace(validate::session_id("session", &lease)?).await?;
-        self.client.authorize_operator(self.calls, &namespace, self.time).await?;
+        self.authorize_operator(&namespace).await?;
         let closed = self.calls.close_lease(v1::CloseLeaseRequest { lease }, self.time, self.client.identity).await?;
         Ok(LabeledResponse::ok(&CloseSessionJson::new(closed.closed, closed.grants_ended)))
+    }
+
+    /// Rejects a client that may not force-release locks or close sessions. Over HTTP this always requires credentials,
+    /// even if the cluster does not require tokens.
+    async fn authorize_operator(&self, namespace: &str) -> Result<(), CallError> {
+        let Self { calls, client, .. } = self;
+        let check = || {
+            let state = calls.node().state();
+            match client.identity.principal {
+                // Below this format level, the cluster does not support tokens.
+                Some(_) if state.level() >= LEVEL_ACCESS => client.identity.check_role(&state, Role::Admin, namespace),
+                _ if client.has_console_password && !state.is_token_required() => Ok(()),
+                _ => Err(CallError::AdminRequired),
+            }
+        };
+        if client.identity.principal.is_some() && check().is_err() {
+            // This node may not have applied the token's creation yet.
+            calls.read_barrier(self.time).await?;
+        }
+        check()
     }
 
     /// Returns the namespace of a session, or an empty string if the session is not open.

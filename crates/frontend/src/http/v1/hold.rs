@@ -8,9 +8,8 @@ use leasehold_proto::v1::hold_response::State;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::error::HttpError;
 use super::fields::{JsonFields, describe_type};
-use super::{LabeledResponse, RequestHandler};
+use super::{EndpointResult, LabeledResponse, RequestHandler};
 use crate::error::CallError;
 
 /// The state of a hold, as returned to the client.
@@ -38,21 +37,18 @@ pub(super) struct ReleaseJson {
 }
 
 impl RequestHandler<'_> {
-    pub(super) async fn hold(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn hold(&self, fields: JsonFields) -> EndpointResult {
         let message = parse_hold_request(fields)?;
         // A holder's renewal does not count against the limit on long-lived requests.
         let is_waiter = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
-        let _permit = if is_waiter {
-            Some(self.long_lived.try_acquire(self.calls.quota_class(self.client.identity.principal))?)
-        } else {
-            None
-        };
+        let acquire_permit = || self.long_lived.try_acquire(self.calls.quota_class(self.client.identity.principal));
+        let _permit = is_waiter.then(acquire_permit).transpose()?;
         let state = self.calls.hold(message, self.time, self.client.identity).await?.state;
         let state = state.unwrap_or_else(|| State::Lost(v1::HoldLost::default()));
         Ok(LabeledResponse { result_label: result_label(&state), ..LabeledResponse::ok(&HoldJson::from(&state)) })
     }
 
-    pub(super) async fn release(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn release(&self, fields: JsonFields) -> EndpointResult {
         let ended = self.calls.end_hold(parse_end_hold_request(fields)?, self.time, self.client.identity).await?;
         Ok(LabeledResponse::ok(&ReleaseJson::from(ended)))
     }

@@ -25,14 +25,9 @@ impl LongLivedLimiter {
     }
 
     /// Admits a long-lived request, which counts against the limits until the result is dropped.
-    pub(super) fn try_acquire(
-        &self,
-        quota_class: QuotaClass,
-    ) -> Result<(OwnedSemaphorePermit, SharePermit), CallError> {
+    pub(super) fn try_acquire(&self, class: QuotaClass) -> Result<(OwnedSemaphorePermit, SharePermit), CallError> {
         let limit_error = CallError::LimitReached { limit: "http_waits_max", max: self.max };
-        Ok((
-            Arc::clone(&self.permits).try_acquire_owned().map_err(|_| limit_error)?,
-            self.shares.try_acquire(quota_class)?,
-        ))
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| limit_error)?;
+        Ok((permit, self.shares.try_acquire(class)?))
     }
 }

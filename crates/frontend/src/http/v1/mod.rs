@@ -90,6 +90,8 @@ struct LabeledResponse {
     response: Response,
 }
 
+type EndpointResult = Result<LabeledResponse, HttpError>;
+
 impl LabeledResponse {
     fn ok<T: Serialize>(value: &T) -> Self {
         Self { result_label: "ok", response: json_response(StatusCode::OK, value) }
@@ -114,11 +116,7 @@ pub(crate) fn routes(calls: Arc<CallHandler>) -> Router {
         .with_state(Arc::new(HttpApiState { calls, long_lived, event_cache: Arc::default() }))
 }
 
-async fn serve(
-    State(api): State<Arc<HttpApiState>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
-    request: Request,
-) -> Response {
+async fn serve(State(api): State<Arc<HttpApiState>>, peer: ConnectInfo<Peer>, request: Request) -> Response {
     let name = request.uri().path().trim_start_matches("/v1/").trim_end_matches('/');
     if name == OPENAPI_FILE_NAME {
         return ([(CONTENT_TYPE, JSON_CONTENT_TYPE)], OPENAPI_SPEC).into_response();
@@ -126,13 +124,13 @@ async fn serve(
     let endpoint = ENDPOINTS.iter().find(|(path, _)| *path == name).map(|(_, endpoint)| *endpoint);
     let endpoint = match endpoint {
         _ if request.uri().query().is_some() => Err(HttpError::QueryNotSupported),
-        None if name == connect::ENDPOINT_NAME => return connect::accept(&api.calls, peer, request).into_response(),
+        None if name == connect::ENDPOINT_NAME => return connect::accept(&api.calls, peer.0, request).into_response(),
         None => Err(HttpError::UnknownEndpoint),
         Some(_) if request.method() != Method::POST => Err(HttpError::MethodNotAllowed),
         Some(endpoint) => Ok(endpoint),
     };
     match endpoint {
-        Ok(endpoint) => api.serve(endpoint, peer, request).await.unwrap_or_else(IntoResponse::into_response),
+        Ok(endpoint) => api.serve(endpoint, peer.0, request).await.unwrap_or_else(IntoResponse::into_response),
         Err(error) => error.into_response(),
     }
 }
@@ -160,12 +158,7 @@ impl HttpApiState {
         }
     }
 
-    async fn dispatch(
-        &self,
-        endpoint: Endpoint,
-        fields: JsonFields,
-        client: &HttpClient,
-    ) -> Result<LabeledResponse, HttpError> {
+    async fn dispatch(&self, endpoint: Endpoint, fields: JsonFields, client: &HttpClient) -> EndpointResult {
         let time = CallTiming::start(None, self.calls.options());
         let Self { calls, long_lived, event_cache } = self;
         let handler = RequestHandler { calls, long_lived, event_cache, time, client };

@@ -4,9 +4,8 @@ use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, non_empty};
 use leasehold_proto::v1;
 use serde::Serialize;
 
-use super::error::HttpError;
 use super::fields::JsonFields;
-use super::{LabeledResponse, RequestHandler};
+use super::{EndpointResult, LabeledResponse, RequestHandler};
 
 #[derive(Debug, Serialize)]
 struct LocksJson<'a> {
@@ -21,7 +20,7 @@ struct SessionsJson<'a> {
 }
 
 impl RequestHandler<'_> {
-    pub(super) async fn list_locks(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn list_locks(&self, mut fields: JsonFields) -> EndpointResult {
         let message = v1::ListRequest {
             namespace: fields.take_string("namespace")?,
             prefix: fields.take_string("prefix")?,
@@ -37,7 +36,7 @@ impl RequestHandler<'_> {
         Ok(LabeledResponse::ok(&LocksJson { locks, next_page_token: non_empty(&page.next_page_token) }))
     }
 
-    pub(super) async fn get_lock(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn get_lock(&self, mut fields: JsonFields) -> EndpointResult {
         let (namespace, name) = (fields.take_string("namespace")?, fields.take_string("name")?);
         fields.finish()?;
         let found =
@@ -45,7 +44,7 @@ impl RequestHandler<'_> {
         Ok(LabeledResponse::ok(&LockJson::from(&found.lock.unwrap_or_default())))
     }
 
-    pub(super) async fn history(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn history(&self, mut fields: JsonFields) -> EndpointResult {
         let (namespace, name, limit) =
             (fields.take_string("namespace")?, fields.take_string("name")?, fields.take_u32("limit")?);
         fields.finish()?;
@@ -54,7 +53,7 @@ impl RequestHandler<'_> {
         Ok(LabeledResponse::ok(&HistoryJson::from(&history)))
     }
 
-    pub(super) async fn list_sessions(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn list_sessions(&self, mut fields: JsonFields) -> EndpointResult {
         let message = v1::ListSessionsRequest {
             namespace: fields.take_string("namespace")?,
             page_size: fields.take_u32("page_size")?,
@@ -67,7 +66,7 @@ impl RequestHandler<'_> {
         Ok(LabeledResponse::ok(&SessionsJson { sessions, next_page_token: non_empty(&page.next_page_token) }))
     }
 
-    pub(super) async fn cluster_status(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+    pub(super) async fn cluster_status(&self, fields: JsonFields) -> EndpointResult {
         fields.finish()?;
         if self.client.identity.principal.is_some() && self.calls.authorize_status(&self.client.identity).is_err() {
             // This node may not have applied the token's creation yet.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use leasehold_redis::{ClientCommand, Hello, Protocol, Reply};
 
 use super::super::accounts::{Account, find_account_by_token};
@@ -16,14 +15,10 @@ impl RedisClient {
     /// Handles `HELLO`. It does not require authentication, because Sentinel clients select the protocol before they
     /// look up a node.
     pub(super) async fn handle_hello(&mut self, server: &RedisServer, hello: &Hello) -> Reply {
-        let account = match &hello.auth {
-            Some((user, password)) => match self.authenticate(server, user, password).await {
-                Some(account) => Some(account),
-                None => return wrong_password_reply(),
-            },
-            None => self.account.clone(),
-        };
-        self.set_account(account);
+        if let Some((user, password)) = &hello.auth {
+            let Some(account) = self.authenticate(server, user, password).await else { return wrong_password_reply() };
+            self.set_account(account);
+        }
         self.protocol = hello.protocol.unwrap_or(self.protocol);
         if let Some(name) = &hello.name {
             self.name = name.clone();
@@ -39,7 +34,7 @@ impl RedisClient {
             pair("version", Reply::text(info::REDIS_VERSION)),
             pair("proto", Reply::Integer(protocol)),
             // The id reveals the total number of connections, so hide it from unauthenticated clients.
-            pair("id", Reply::Integer(if self.needs_auth() { 0 } else { self.id_as_i64() })),
+            pair("id", Reply::Integer(if self.account.is_none() { 0 } else { self.id_as_i64() })),
             pair("mode", Reply::text("standalone")),
             pair("role", Reply::text("master")),
             pair("modules", Reply::Array(Vec::new())),
@@ -48,35 +43,32 @@ impl RedisClient {
 
     /// Looks up the account for a password or token. With a token, the user name is ignored.
     async fn authenticate(&self, server: &RedisServer, user: &[u8], password: &[u8]) -> Option<Arc<Account>> {
-        let by_password = server.accounts().find(user, password);
+        let by_password = server.accounts.find(user, password);
         if by_password.is_some() && !requires_token(server, password) {
             return by_password;
         }
-        find_account_by_token(server.calls(), password, self.call_time(server)).await
+        find_account_by_token(&server.calls, password, self.call_time(server)).await
     }
 
     pub(super) async fn handle_auth(&mut self, server: &RedisServer, user: Option<&[u8]>, password: &[u8]) -> Reply {
-        if user.is_none() && server.accounts().default_account().is_some() && !requires_token(server, password) {
+        if user.is_none() && server.accounts.default_account().is_some() && !requires_token(server, password) {
             return error_reply(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
                  configuration is correct?",
             );
         }
-        match self.authenticate(server, user.unwrap_or(DEFAULT_USER.as_bytes()), password).await {
-            Some(account) => {
-                self.set_account(Some(account));
-                Reply::ok()
-            }
-            None => wrong_password_reply(),
-        }
+        let user = user.unwrap_or(DEFAULT_USER.as_bytes());
+        let Some(account) = self.authenticate(server, user, password).await else { return wrong_password_reply() };
+        self.set_account(account);
+        Reply::ok()
     }
 
-    fn set_account(&mut self, account: Option<Arc<Account>>) {
-        if self.account != account {
+    fn set_account(&mut self, account: Arc<Account>) {
+        if self.account.as_ref() != Some(&account) {
             // In another namespace, the watched keys refer to different locks.
             self.transactions.invalidate_watches();
         }
-        self.account = account;
+        self.account = Some(account);
     }
 
     pub(super) fn handle_client_command(&mut self, command: &ClientCommand, account: &Account) -> Reply {
@@ -94,15 +86,11 @@ impl RedisClient {
             ClientCommand::GetName => Reply::Bulk(self.name.clone()),
             ClientCommand::Id => Reply::Integer(self.id_as_i64()),
             ClientCommand::Info => {
-                let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+                let (id, peer, user) = (self.id, self.peer, &account.user);
+                let [name, library, version] =
+                    [&self.name, &self.library_name, &self.library_version].map(|text| String::from_utf8_lossy(text));
                 Reply::text(format!(
-                    "id={} addr={} name={} db=0 user={} lib-name={} lib-ver={}\n",
-                    self.id,
-                    self.peer,
-                    text(&self.name),
-                    account.user,
-                    text(&self.library_name),
-                    text(&self.library_version)
+                    "id={id} addr={peer} name={name} db=0 user={user} lib-name={library} lib-ver={version}\n"
                 ))
             }
         }
@@ -120,6 +108,6 @@ fn wrong_password_reply() -> Reply {
 /// Returns whether the credential must be a valid token, even though the default user accepts any password when none is
 /// configured. This applies if it looks like a token, since it may be revoked, or if the cluster requires tokens.
 fn requires_token(server: &RedisServer, password: &[u8]) -> bool {
-    let is_required = || server.calls().node().state().is_token_required();
-    server.accounts().default_account().is_some() && (has_token_prefix(password) || is_required())
+    let is_required = || server.calls.node().state().is_token_required();
+    server.accounts.default_account().is_some() && (has_token_prefix(password) || is_required())
 }

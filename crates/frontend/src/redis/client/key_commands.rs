@@ -7,7 +7,7 @@ use leasehold_redis::{Command, Request, parse};
 use tokio::sync::SemaphorePermit;
 
 use super::super::accounts::Account;
-use super::super::errors::{self, CommandError};
+use super::super::errors::{self, CommandError, Result};
 use super::super::execute::Program;
 use super::super::pipeline::Turn;
 use super::super::server::RedisServer;
@@ -18,17 +18,13 @@ use crate::metrics;
 /// A command that may run concurrently with others in a pipeline, and the account it runs under.
 pub(in crate::redis) struct PipelinedCommand {
     command: Command,
-    words: Vec<Bytes>,
+    pub(in crate::redis) words: Vec<Bytes>,
     account: Arc<Account>,
 }
 
 impl PipelinedCommand {
     pub(in crate::redis) fn keys(&self) -> &[Bytes] {
         self.command.keys()
-    }
-
-    pub(in crate::redis) fn words(&self) -> &[Bytes] {
-        &self.words
     }
 }
 
@@ -74,13 +70,13 @@ impl RedisClient {
         command: &Command,
         words: &[Bytes],
         turn: &Turn,
-    ) -> Result<CommandResponse, CommandError> {
+    ) -> Result<CommandResponse> {
         let (script, keys, args) = match command {
             Command::Keys(command) => {
                 return self.run_program(server, account, &Program::Command(command), words, turn).await;
             }
-            Command::Eval { body, keys, args } => (server.scripts().load(body)?.1, keys, args),
-            Command::EvalSha { sha1, keys, args } => match server.scripts().get(*sha1) {
+            Command::Eval { body, keys, args } => (server.scripts.load(body)?.1, keys, args),
+            Command::EvalSha { sha1, keys, args } => match server.scripts.get(*sha1) {
                 Some(script) => (script, keys, args),
                 None => return Ok(errors::no_script_reply().into()),
             },

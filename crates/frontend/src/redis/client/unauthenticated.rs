@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use leasehold_redis::{ClientCommand, Command};
 
-use super::super::errors::CommandError;
+use super::super::errors::Result;
 use super::super::execute::authorize;
 use super::super::server::RedisServer;
 use super::super::subscriptions::is_sentinel_subscription;
@@ -27,7 +27,7 @@ pub(super) fn is_allowed_without_auth(command: &Command) -> bool {
 
 impl RedisClient {
     pub(in crate::redis) fn quota_class(&self, server: &RedisServer) -> QuotaClass {
-        self.account.as_ref().map_or(QuotaClass::Unauthenticated, |account| account.quota_class(server.calls()))
+        self.account.as_ref().map_or(QuotaClass::Unauthenticated, |account| account.quota_class(&server.calls))
     }
 
     /// Reports the client's quota class to its listener. Returns whether the client is authenticated.
@@ -40,7 +40,7 @@ impl RedisClient {
     /// Delays an unauthenticated command according to the node's rate limit.
     pub(super) async fn throttle_unauthenticated(&self, server: &RedisServer) {
         if self.slot.add_unauthenticated_requests(1) > UNTHROTTLED_COMMANDS {
-            server.calls().reserve_unauthenticated(1).wait().await;
+            server.calls.reserve_unauthenticated(1).wait().await;
         }
     }
 
@@ -50,7 +50,7 @@ impl RedisClient {
         server: &RedisServer,
         command: &Command,
         words: &[Bytes],
-    ) -> Result<(), CommandError> {
+    ) -> Result<()> {
         // A client without an account gets the standard `NOAUTH` error later.
         let Some(account) = &self.account else { return Ok(()) };
         let is_allowed = match command {
@@ -58,18 +58,14 @@ impl RedisClient {
             Command::Ping(_) | Command::Exec | Command::Discard => true,
             // A pool sends these on a new connection, which an anonymous holder may need to renew its lock (M92).
             Command::Select | Command::Info(_) | Command::Role | Command::Client(_) | Command::CommandTable(_) => {
-                is_allowed_without_auth(command) || server.calls().node().state().anonymous_lease_count() > 0
+                is_allowed_without_auth(command) || server.calls.node().state().anonymous_lease_count() > 0
             }
             _ => is_allowed_without_auth(command),
         };
         if is_allowed {
             return Ok(());
         }
-        let time = self.call_time(server);
-        let context =
-            self.command_context(account, self.identity_with(account.principal(server.calls(), time).await), words);
-        Ok(authorize(server, &context, command.keys(), time)
-            .await
-            .inspect_err(|_| context.identity.count_if_anonymous())?)
+        let context = self.command_context(server, account, words).await;
+        Ok(authorize(&context, command.keys()).await.inspect_err(|_| context.identity.count_if_anonymous())?)
     }
 }

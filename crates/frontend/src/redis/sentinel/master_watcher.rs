@@ -29,13 +29,12 @@ impl MasterWatcher {
                 return std::future::pending().await;
             }
             let topology = self.topology.borrow_and_update();
-            let new_master = self
-                .client
-                .choose_master(&topology.available)
-                .filter(|new_master| topology.has_leader && *new_master != self.master);
-            if let Some(new_master) = new_master {
-                let ((host, port), (new_host, new_port)) =
-                    (split_host_port(&self.master), split_host_port(&new_master));
+            if let Some(new_master) = self.client.choose_master(&topology.available)
+                && topology.has_leader
+                && new_master != self.master
+            {
+                let (host, port) = split_host_port(&self.master);
+                let (new_host, new_port) = split_host_port(&new_master);
                 let message = format!("{MASTER_NAME} {host} {port} {new_host} {new_port}");
                 self.master = new_master;
                 return message;

@@ -17,7 +17,6 @@ use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
 use rand::Rng;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -49,6 +48,8 @@ const LONG_POLL_JITTER_THRESHOLD: usize = 100;
 /// RFC 6455 limits the payload of a close frame, which starts with the code, to 125 bytes.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
 
+type Transport = hyper_util::rt::TokioIo<hyper::upgrade::Upgraded>;
+
 /// A request that submits a single command. Nearly all requests do, and they need no future of their own.
 struct SingleCommandRequest {
     n: u64,
@@ -79,10 +80,7 @@ struct WebSocketTask {
 }
 
 /// Serves the connection until it fails, or until `stop` is canceled and the last response is sent.
-pub(super) async fn serve<S>(stream: S, calls: Arc<CallHandler>, client: ClientContext, stop: &CancellationToken)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: ClientContext, stop: &CancellationToken) {
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(websocket_config())).await;
     let mut task = WebSocketTask {
         leader: calls.node().leader(),
@@ -115,10 +113,7 @@ pub(super) fn websocket_config() -> WebSocketConfig {
 
 impl WebSocketTask {
     /// Runs the request loop. Returns the close frame to send, or `None` if the connection is broken.
-    async fn run<S>(&mut self, socket: &mut WebSocketStream<S>, stop: &CancellationToken) -> Option<CloseFrame>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn run(&mut self, socket: &mut WebSocketStream<Transport>, stop: &CancellationToken) -> Option<CloseFrame> {
         let (mut stopped, mut is_stopping) = (pin!(stop.cancelled()), false);
         let mut completed = Vec::new();
         self.send_next_message(socket).await?;
@@ -153,10 +148,7 @@ impl WebSocketTask {
     }
 
     /// Returns `None` if the connection is broken or the client is not reading.
-    async fn send_next_message<S>(&mut self, socket: &mut WebSocketStream<S>) -> Option<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn send_next_message(&mut self, socket: &mut WebSocketStream<Transport>) -> Option<()> {
         let bytes = self.responses.size_bytes();
         let is_leader = *self.leader.borrow() == Some(self.calls.node().id());
         let mut sending = socket.send(Message::text(self.responses.next_message(is_leader)));
@@ -189,18 +181,14 @@ impl WebSocketTask {
             Err(_) => return Err(None),
         };
         if self.client.check_authenticated(&self.calls.node().state()).is_err() {
-            return Err(Some(close_frame(
-                CloseCode::Policy,
-                "the token is missing or revoked: reconnect with a valid one",
-            )));
+            let reason = "the token is missing or revoked: reconnect with a valid one";
+            return Err(Some(close_frame(CloseCode::Policy, reason)));
         }
         let requests = message::parse_requests(&data).map_err(|error| {
             let expected = r#"expected [{"n": 1, "call": "hold", "body": {}}]"#;
             // Report only the position, because the error text could quote a hold's id, which is secret.
-            close_frame(
-                CloseCode::Invalid,
-                &format!("{expected}: error at line {}, column {}", error.line(), error.column()),
-            )
+            let reason = format!("{expected}: error at line {}, column {}", error.line(), error.column());
+            close_frame(CloseCode::Invalid, &reason)
         })?;
         debug_assert_eq!(self.queued.len(), 0, "a message is read only after all earlier requests have started");
         self.queued = requests.into_iter();
@@ -268,11 +256,8 @@ impl WebSocketTask {
         let max = self.calls.options().stream_waits_max;
         let has_capacity = self.long_polls < max.saturating_mul(2);
         if message.token == 0 {
-            return if has_capacity {
-                Ok(None)
-            } else {
-                Err(CallError::LimitReached { limit: "stream_waits_max", max })
-            };
+            let limit_error = CallError::LimitReached { limit: "stream_waits_max", max };
+            return if has_capacity { Ok(None) } else { Err(limit_error) };
         }
         let quota_class = self.calls.quota_class(self.client.principal);
         let share = self.calls.quotas.waits.try_acquire(quota_class).ok().filter(|_| has_capacity);
@@ -282,10 +267,8 @@ impl WebSocketTask {
         Ok(share)
     }
 
-    fn finish_command(
-        &mut self,
-        (SingleCommandRequest { n, call, hold }, submitted): Completion<SingleCommandRequest>,
-    ) {
+    fn finish_command(&mut self, (request, submitted): Completion<SingleCommandRequest>) {
+        let SingleCommandRequest { n, call, hold } = request;
         if let Some(hold) = hold {
             let state = self.calls.hold_state(&hold, submitted, &self.client);
             return self.finish_hold(FinishedHold { n, call, state, was_long_poll: false });
