@@ -66,7 +66,7 @@ struct ChaosArgs {
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Inject only these faults
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',', value_parser = str::parse::<ChaosFault>)]
     only: Vec<ChaosFault>,
     /// Run clocks far beyond the drift bound; succeeds only if C4 is violated, which shows that the check can fail
     #[arg(long)]
@@ -169,21 +169,11 @@ fn output_dir(args: &ChaosArgs, name: &str) -> PathBuf {
 
 fn run_single(args: &ChaosArgs) -> Result<bool> {
     let seed = args.seed.unwrap_or_else(random_seed);
-    if args.target == TargetName::Etcd {
-        return run_in_hub(args, seed, Path::new("etcd"));
-    }
-    if std::env::var_os("LEASEHOLD_BIN").is_none() || args.binary.is_some() {
-        let binary = resolve_binary(args)?;
-        // Pass the path on, so that the process can use it after re-executing itself in the hub namespace.
-        return run_in_hub(args, seed, &binary);
-    }
-    run_in_hub(args, seed, leasehold_binary()?)
-}
-
-fn run_in_hub(args: &ChaosArgs, seed: u64, binary: &Path) -> Result<bool> {
+    let binary = if args.target == TargetName::Etcd { PathBuf::from("etcd") } else { resolve_binary(args)? };
     let capabilities = Capabilities::probe();
     if capabilities.has(Capability::NetworkNamespaces) {
         net::remove_leftovers()?;
+        // Pass the path on, so that the process can use it after re-executing itself in the hub namespace.
         net::enter_hub(&[("LEASEHOLD_CHAOS_SEED", seed.to_string()), ("LEASEHOLD_BIN", binary.display().to_string())])?;
     } else {
         print_progress("SKIPPED: the network: no root, or no `nft`: everything runs on loopback");
@@ -195,9 +185,9 @@ fn run_in_hub(args: &ChaosArgs, seed: u64, binary: &Path) -> Result<bool> {
     let options = build_run_options(args, seed)?;
     let target: Arc<dyn Target> = match args.target {
         TargetName::Leasehold if options.workload == WorkloadKind::Tokens => {
-            Arc::new(LeaseholdTarget::new(binary).with_encryption(&write_secret(&options.dir)?)?)
+            Arc::new(LeaseholdTarget::new(&binary).with_encryption(&write_secret(&options.dir)?)?)
         }
-        TargetName::Leasehold => Arc::new(LeaseholdTarget::new(binary)),
+        TargetName::Leasehold => Arc::new(LeaseholdTarget::new(&binary)),
         TargetName::Etcd => Arc::new(EtcdTarget::new()?),
     };
     let target_capabilities = target.capabilities();
@@ -228,10 +218,8 @@ fn supported_fault_filter(
 
 fn build_run_options(args: &ChaosArgs, seed: u64) -> Result<RunOptions> {
     let coverage = args.coverage.as_ref().or(args.aim_beside.as_ref());
-    let plan = args
-        .plan
-        .as_ref()
-        .map(|file| -> Result<FaultPlan> { Ok(serde_json::from_str(&std::fs::read_to_string(file)?)?) });
+    let read_plan = |file| -> Result<FaultPlan> { Ok(serde_json::from_str(&std::fs::read_to_string(file)?)?) };
+    let plan = args.plan.as_ref().map(read_plan);
     Ok(RunOptions {
         seed,
         duration: if args.short { SHORT_RUN_DURATION } else { Duration::from_secs_f64(args.minutes * 60.0) },
@@ -335,15 +323,13 @@ fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
 }
 
 fn format_summary(outcome: &BatchOutcome, elapsed: Duration) -> String {
-    let total_runs = outcome.passed + outcome.failed_seeds.len() as u64;
+    let BatchOutcome { passed, failed_seeds, operations, faults, coverage } = outcome;
+    let total_runs = passed + failed_seeds.len() as u64;
     let cells = Coverage::cells().count();
-    let hit = cells - outcome.coverage.missing(|_| true).len();
+    let hit = cells - coverage.missing(|_| true).len();
+    let seconds = elapsed.as_secs_f64();
     format!(
-        "{} of {total_runs} runs good in {:.0} s: {} faults, {} operations, {hit} of {cells} cells hit; bad seeds: {:?}",
-        outcome.passed,
-        elapsed.as_secs_f64(),
-        outcome.faults,
-        outcome.operations,
-        outcome.failed_seeds
+        "{passed} of {total_runs} runs good in {seconds:.0} s: {faults} faults, {operations} operations, \
+         {hit} of {cells} cells hit; bad seeds: {failed_seeds:?}"
     )
 }

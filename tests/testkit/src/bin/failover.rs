@@ -59,6 +59,8 @@ struct FailoverArgs {
     only: Option<FailoverTarget>,
 }
 
+type JsonObject = Map<String, Value>;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum FailoverTarget {
     Leasehold,
@@ -80,8 +82,8 @@ async fn main() -> Result<()> {
         if let Some(file) = &args.secret_file {
             leasehold = leasehold.with_encryption(file)?;
         }
-        run::<LeaseholdLocker>(TargetCluster::start(Arc::new(leasehold), args.timing).await?, &args, &mut report)
-            .await?;
+        let cluster = TargetCluster::start(Arc::new(leasehold), args.timing).await?;
+        run::<LeaseholdLocker>(cluster, &args, &mut report).await?;
     }
     if args.only == Some(FailoverTarget::Etcd) || args.etcd && args.only.is_none() {
         match EtcdTarget::new() {
@@ -98,11 +100,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-async fn run<L: Locker>(
-    mut cluster: TargetCluster,
-    args: &FailoverArgs,
-    report: &mut Map<String, Value>,
-) -> Result<()> {
+async fn run<L: Locker>(mut cluster: TargetCluster, args: &FailoverArgs, report: &mut JsonObject) -> Result<()> {
     let name = cluster.name();
     eprintln!("{name}");
     let mut results = Map::new();

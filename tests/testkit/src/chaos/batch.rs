@@ -11,6 +11,7 @@ use super::coverage::Coverage;
 use super::cpu_contention::{AdaptiveDeadline, ContentionMonitor};
 use super::fault::ChaosFault;
 use super::print_progress;
+use crate::cluster::send_signal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A run that takes longer is considered hung. It receives SIGTERM so that it can clean up.
@@ -110,10 +111,8 @@ fn spawn_run(options: &BatchOptions, seed: u64, coverage_file: &Path, monitor: &
 }
 
 fn terminate(running: &ChildRun) {
-    if let Some(pid) = i32::try_from(running.child.id()).ok().and_then(rustix::process::Pid::from_raw) {
-        // The process may already have exited.
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-    }
+    // The process may already have exited.
+    let _ = send_signal(&running.child, rustix::process::Signal::TERM);
 }
 
 fn record_run(outcome: &mut BatchOutcome, finished: &ChildRun, status: ExitStatus) -> Result<()> {
@@ -122,8 +121,7 @@ fn record_run(outcome: &mut BatchOutcome, finished: &ChildRun, status: ExitStatu
     let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
     outcome.operations += report["operations"].as_u64().unwrap_or(0);
     outcome.faults += report["faults"].as_array().map_or(0, |faults| faults.len() as u64);
-    let coverage_file = finished.dir.join("coverage.json");
-    outcome.coverage.merge(&Coverage::load(&coverage_file)?);
+    outcome.coverage.merge(&Coverage::load(&finished.dir.join("coverage.json"))?);
     if status.success() {
         outcome.passed += 1;
         let summary = output.lines().rev().find(|line| line.starts_with("seed ")).unwrap_or("no summary");

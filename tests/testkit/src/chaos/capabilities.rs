@@ -25,17 +25,13 @@ impl Capabilities {
     #[must_use]
     pub fn probe() -> Self {
         let mut capabilities = Self { faketime_library: find_faketime_library(), ..Self::default() };
+        let duplication_script = output_rule_script("ip daddr 127.0.0.1 dup to 127.0.0.1 device lo");
+        let rate_limit_script = "tc qdisc add dev lo root tbf rate 1mbit burst 10kb latency 50ms";
         let probes = [
             (Capability::NetworkNamespaces, succeeds_in_netns("nft add table inet t && nsenter --version && ip -V")),
-            (
-                Capability::PacketDuplication,
-                succeeds_in_netns(&output_rule_script("ip daddr 127.0.0.1 dup to 127.0.0.1 device lo")),
-            ),
+            (Capability::PacketDuplication, succeeds_in_netns(&duplication_script)),
             (Capability::Nat, succeeds_in_netns(&nat_rule_script())),
-            (
-                Capability::RateLimit,
-                succeeds_in_netns("tc qdisc add dev lo root tbf rate 1mbit burst 10kb latency 50ms"),
-            ),
+            (Capability::RateLimit, succeeds_in_netns(rate_limit_script)),
             (Capability::TrafficClasses, succeeds_in_netns(&htb_script())),
             (Capability::TimeNamespaces, command_succeeds("unshare", &["--time", "--monotonic", "1000", "true"])),
             (Capability::ProcessLimits, command_succeeds("prlimit", &["--version"])),
@@ -54,6 +50,10 @@ impl Capabilities {
         self.available.remove(&capability);
     }
 
+    pub(super) fn remove_target_specific(&mut self) {
+        self.available.retain(|capability| !capability.is_target_specific());
+    }
+
     #[must_use]
     pub fn has(&self, capability: Capability) -> bool {
         self.available.contains(&capability)
@@ -70,7 +70,7 @@ impl Capabilities {
     pub fn unsupported_faults(&self) -> Vec<(ChaosFault, &'static str)> {
         let missing =
             |fault: ChaosFault| fault.required_capabilities().iter().find(|capability| !self.has(**capability));
-        ChaosFault::ALL.into_iter().filter_map(|fault| Some((fault, missing(fault)?.requirement()))).collect()
+        ChaosFault::all().filter_map(|fault| Some((fault, missing(fault)?.requirement()))).collect()
     }
 
     /// Prints the faults that are skipped. Fails if [`REQUIRED_ENV_VAR`] is `1`, unless all of them require a

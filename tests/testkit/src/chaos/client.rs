@@ -9,13 +9,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde::Serialize;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::Sender;
 
 use super::cpu_contention::AdaptiveDeadline;
 use super::phase::Phase;
 use super::principals;
+use crate::cluster::send_signal;
 
 /// Size of the worker id range reserved for each client process, across all its incarnations.
 const WORKER_IDS_PER_CLIENT: u32 = 100_000;
@@ -82,19 +83,13 @@ pub struct ClientProcess {
     /// Number of grants in the current incarnation.
     grant_count: Arc<AtomicU64>,
     earlier_grant_count: u64,
-    phase_events: mpsc::Sender<PhaseEvent>,
+    phase_events: Sender<PhaseEvent>,
 }
 
 impl ClientProcess {
     /// Creates the handle without starting the process.
     #[must_use]
-    pub fn new(
-        number: u32,
-        command_prefix: Vec<String>,
-        settings: ClientSettings,
-        phase_events: mpsc::Sender<PhaseEvent>,
-    ) -> Self {
-        let grant_count = Arc::default();
+    pub fn new(number: u32, command_prefix: Vec<String>, settings: ClientSettings, events: Sender<PhaseEvent>) -> Self {
         Self {
             number,
             command_prefix,
@@ -102,9 +97,9 @@ impl ClientProcess {
             child: None,
             stdin: None,
             incarnation: 0,
-            grant_count,
+            grant_count: Arc::default(),
             earlier_grant_count: 0,
-            phase_events,
+            phase_events: events,
         }
     }
 
@@ -187,11 +182,7 @@ impl ClientProcess {
 
     /// Sends a signal to the process if it is running.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        if let Some(child) = &self.child {
-            let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
-            kill_process(pid, signal)?;
-        }
-        Ok(())
+        self.child.as_ref().map_or(Ok(()), |child| send_signal(child, signal))
     }
 
     /// Sends SIGKILL and waits for the process to exit.
@@ -239,17 +230,12 @@ impl Drop for ClientProcess {
 }
 
 /// Reads grant counts and phase events from the client until it exits.
-fn read_client_output(
-    number: u32,
-    reader: impl BufRead,
-    grant_count: &AtomicU64,
-    phase_events: &mpsc::Sender<PhaseEvent>,
-) {
+fn read_client_output(number: u32, reader: impl BufRead, grant_count: &AtomicU64, events: &Sender<PhaseEvent>) {
     for line in reader.lines().map_while(Result::ok) {
         match line.split_once(' ') {
             Some(("granted", count)) => grant_count.store(count.parse().unwrap_or(0), Ordering::Relaxed),
             // Drop the event if the channel is full: the driver only waits for a few.
-            Some(("phase", name)) => drop(Phase::from_name(name).map(|phase| phase_events.try_send((number, phase)))),
+            Some(("phase", name)) => drop(Phase::from_name(name).map(|phase| events.try_send((number, phase)))),
             _ => {}
         }
     }

@@ -114,32 +114,21 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
 /// Contends for locks, in the same way on every target, until the driver requests a stop.
 pub async fn run_compete_workload(target: TargetName, args: ClientArgs) -> Result<()> {
     run_workers(&args, |number, observer, _, stop| {
-        let (endpoints, profile, seed) = (args.endpoints.clone(), comparison_profile(args.locks), args.seed);
+        let args = args.clone();
         async move {
             match target {
-                TargetName::Leasehold => {
-                    run_competitor::<LeaseholdLocker>(&endpoints, number, profile, seed, observer, stop).await;
-                }
-                TargetName::Etcd => {
-                    run_competitor::<EtcdLocker>(&endpoints, number, profile, seed, observer, stop).await;
-                }
+                TargetName::Leasehold => run_competitor::<LeaseholdLocker>(args, number, observer, stop).await,
+                TargetName::Etcd => run_competitor::<EtcdLocker>(args, number, observer, stop).await,
             }
         }
     })
     .await
 }
 
-async fn run_competitor<L: Locker>(
-    endpoints: &[String],
-    number: u32,
-    profile: CompetitorProfile,
-    seed: u64,
-    observer: Arc<JournalObserver>,
-    stop: CancellationToken,
-) {
+async fn run_competitor<L: Locker>(args: ClientArgs, id: u32, observer: Arc<JournalObserver>, stop: CancellationToken) {
     let dialer = Dialer::tcp();
-    if let Some(locker) = connect_with_retry(&stop, || L::connect(endpoints, &dialer, number as usize)).await {
-        Competitor::new(locker, number, profile, seed, observer).run(stop).await;
+    if let Some(locker) = connect_with_retry(&stop, || L::connect(&args.endpoints, &dialer, id as usize)).await {
+        Competitor::new(locker, id, comparison_profile(args.locks), args.seed, observer).run(stop).await;
     }
 }
 

@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::locker::Locker;
+use super::to_millis;
 use crate::clock::Moment;
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -167,10 +168,6 @@ impl<L: Locker> Competitor<L> {
         };
         self.observer.answered(number, &response);
     }
-}
-
-fn to_millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn acquire_response(result: AcquireResult) -> Answer {

@@ -34,8 +34,7 @@ struct CellHits {
 impl Coverage {
     /// Returns all cells whose fault applies to their role.
     pub fn cells() -> impl Iterator<Item = CoverageCell> {
-        let pairs =
-            ChaosFault::ALL.into_iter().flat_map(|fault| fault.roles().into_iter().map(move |role| (fault, role)));
+        let pairs = ChaosFault::all().flat_map(|fault| fault.roles().into_iter().map(move |role| (fault, role)));
         pairs.flat_map(|(fault, role)| Phase::ALL.into_iter().map(move |phase| CoverageCell { fault, role, phase }))
     }
 
@@ -103,7 +102,7 @@ mod tests {
 
     #[test]
     fn every_fault_has_a_role_and_every_cell_is_applicable() {
-        for fault in ChaosFault::ALL {
+        for fault in ChaosFault::all() {
             assert!(!fault.roles().is_empty(), "{fault} is brought on nobody");
         }
         assert!(Coverage::cells().all(|cell| cell.fault.inapplicable_reason(cell.role).is_none()));

@@ -65,12 +65,8 @@ impl ContentionMonitor {
     /// Returns a deadline that expires after `timeout`, not counting stolen time.
     #[must_use]
     pub fn deadline(&self, timeout: Duration) -> AdaptiveDeadline {
-        AdaptiveDeadline {
-            monitor: self.clone(),
-            started_at: Moment::now(),
-            stolen_at_start: self.stolen_time(),
-            timeout,
-        }
+        let started_at = Moment::now();
+        AdaptiveDeadline { monitor: self.clone(), started_at, stolen_at_start: self.stolen_time(), timeout }
     }
 
     /// Returns the statistics since monitoring started.
@@ -179,10 +175,8 @@ impl CpuUsage {
     /// Returns the fraction of CPU time used by unrelated processes since `earlier`.
     fn stolen_share_since(self, earlier: Self) -> f64 {
         let all = self.total.saturating_sub(earlier.total).max(1);
-        let others = self
-            .busy
-            .saturating_sub(earlier.busy)
-            .saturating_sub(self.process_tree.saturating_sub(earlier.process_tree));
+        let own = self.process_tree.saturating_sub(earlier.process_tree);
+        let others = self.busy.saturating_sub(earlier.busy).saturating_sub(own);
         others as f64 / all as f64
     }
 }

@@ -13,6 +13,7 @@ use super::plan::{FaultPlan, FaultStep};
 use super::print_progress;
 use super::testbed::Testbed;
 use crate::clock::Moment;
+use crate::cluster::last_lines;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a step waits for an available victim before it is skipped.
@@ -25,6 +26,8 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(400);
 const RESTARTS_MAX: usize = 2;
 /// Interval between progress messages during a long run.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// Number of lines of a node's output that a violation includes.
+pub(super) const LOG_TAIL_LINES: usize = 15;
 
 /// A fault that was injected and healed.
 #[derive(Debug, Clone)]
@@ -64,13 +67,8 @@ pub(super) struct Driver<'a> {
 
 impl<'a> Driver<'a> {
     pub(super) fn new(testbed: &'a mut Testbed) -> Self {
-        Self {
-            testbed,
-            started: Moment::now(),
-            active_faults: Vec::new(),
-            pending: None,
-            outcome: PlanOutcome::default(),
-        }
+        let started = Moment::now();
+        Self { testbed, started, active_faults: Vec::new(), pending: None, outcome: PlanOutcome::default() }
     }
 
     /// Runs until the plan is complete and all faults are healed.
@@ -96,11 +94,8 @@ impl<'a> Driver<'a> {
             }
             self.inject_if_due(phase_event).await?;
             self.tick_active_faults().await?;
-            if elapsed_ms >= plan.duration_ms
-                && next.is_none()
-                && self.pending.is_none()
-                && self.active_faults.is_empty()
-            {
+            let is_finished = next.is_none() && self.pending.is_none() && self.active_faults.is_empty();
+            if elapsed_ms >= plan.duration_ms && is_finished {
                 return Ok(self.outcome);
             }
             if last_report.elapsed() > PROGRESS_REPORT_INTERVAL {
@@ -152,14 +147,10 @@ impl<'a> Driver<'a> {
         let step = &pending.step;
         let active = OngoingFault::inject(self.testbed, step, victim).await;
         let active = active.with_context(|| format!("{} of {victim} cannot be brought", step.fault))?;
-        print_progress(&format!(
-            "{:>8.3} s  {} of {} ({victim}), aimed at {}{}",
-            self.started.elapsed().as_secs_f64(),
-            step.fault,
-            step.role,
-            step.phase,
-            active.notes.iter().map(|note| format!(", {note}")).collect::<String>()
-        ));
+        let FaultStep { fault, role, phase, .. } = step;
+        let seconds = self.started.elapsed().as_secs_f64();
+        let notes: String = active.notes.iter().map(|note| format!(", {note}")).collect();
+        print_progress(&format!("{seconds:>8.3} s  {fault} of {role} ({victim}), aimed at {phase}{notes}"));
         self.active_faults.push(active);
         Ok(())
     }
@@ -186,13 +177,8 @@ impl<'a> Driver<'a> {
             healed.with_context(|| format!("{} of {} cannot be healed", active.step.fault, active.victim))?;
             self.outcome.violations.append(&mut active.violations);
             let OngoingFault { step, victim, injection_window, notes, .. } = active;
-            self.outcome.faults.push(CompletedFault {
-                step,
-                victim,
-                injection_window,
-                healed_at: Moment::now(),
-                notes,
-            });
+            let healed_at = Moment::now();
+            self.outcome.faults.push(CompletedFault { step, victim, injection_window, healed_at, notes });
         }
         self.check_unexpected_exits()
     }
@@ -208,10 +194,9 @@ impl<'a> Driver<'a> {
                 continue;
             }
             if let Some(status) = self.testbed.node(id).try_wait()? {
-                let output = last_lines(&self.testbed.node(id).log_tail()?);
-                self.outcome
-                    .violations
-                    .push(format!("node {id} ended by itself: {}:\n{output}", describe_exit(status)));
+                let output = last_lines(&self.testbed.node(id).log_tail()?, LOG_TAIL_LINES);
+                let exit = describe_exit(status);
+                self.outcome.violations.push(format!("node {id} ended by itself: {exit}:\n{output}"));
                 if self.outcome.violations.len() <= RESTARTS_MAX {
                     self.testbed.start_node(id)?;
                 }
@@ -229,10 +214,4 @@ impl<'a> Driver<'a> {
         }
         Ok(())
     }
-}
-
-pub(super) fn last_lines(output: &str) -> String {
-    const LINES: usize = 15;
-    let lines: Vec<&str> = output.lines().collect();
-    lines[lines.len().saturating_sub(LINES)..].join("\n")
 }

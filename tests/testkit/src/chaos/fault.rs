@@ -6,40 +6,68 @@
 use std::fmt;
 use std::str::FromStr;
 
-use anyhow::bail;
+use anyhow::Context;
+use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "`Fault::words` says what each one does")]
 pub enum ChaosFault {
+    /// SIGKILL, followed by a restart when the fault is healed.
     Kill,
+    /// SIGKILL, repeated while the node recovers.
     KillInRecovery,
+    /// SIGSTOP for less than a TTL.
     PauseShort,
+    /// SIGSTOP for longer than a TTL.
     PauseLong,
+    /// Partitions a node from the other nodes. Clients can still reach it.
     CutFromPeers,
+    /// Drops all packets to and from the victim.
     Isolated,
+    /// Drops packets from the other nodes to the victim.
     OneWayIn,
+    /// Drops packets from the victim to the other nodes.
     OneWayOut,
+    /// Partitions two nodes from each other. The third node reaches both.
     Bridge,
+    /// The client can reach only one node.
     OneNodeOnly,
+    /// Drops a fraction of the victim's packets.
     Loss,
+    /// Repeatedly resets the victim's connections during calls.
     Resets,
+    /// Delivers every packet twice.
     Duplicates,
+    /// Delays a fraction of the outbound packets, so that later ones overtake them.
     Reorder,
+    /// Limits the victim's outbound bandwidth.
     SlowLink,
+    /// The victim's DNS server responds slowly, fails or does not respond.
     SlowNames,
+    /// The wall clock jumps by an hour.
     WallClock,
+    /// The wall clock jumps forward and back many times per second.
     WallStrobe,
+    /// Restarts the node with its monotonic clock shifted by days.
     MonotonicOffset,
+    /// The clock runs fast or slow by the drift bound.
     ClockRate,
+    /// Empties the data directory, so that the node must rejoin.
     Wiped,
+    /// Lowers the limit on open files to about the number in use.
     FewDescriptors,
+    /// The process runs only a tenth of the time, in slices.
     StarvedCpu,
+    /// Opens hundreds of idle connections to the client port.
     ConnectionFlood,
+    /// Kills the node and discards its unsynced writes.
     PowerCut,
+    /// Blocks every fsync for 0.5 to 5 s.
     DiskPause,
+    /// Restarts the nodes one after another.
     RollingRestart,
+    /// Restarts the nodes with support for a higher format level, then raises the level.
     LevelRaise,
 }
 
@@ -91,79 +119,16 @@ pub enum Capability {
 }
 
 impl ChaosFault {
-    pub const ALL: [Self; 28] = [
-        Self::Kill,
-        Self::KillInRecovery,
-        Self::PauseShort,
-        Self::PauseLong,
-        Self::CutFromPeers,
-        Self::Isolated,
-        Self::OneWayIn,
-        Self::OneWayOut,
-        Self::Bridge,
-        Self::OneNodeOnly,
-        Self::Loss,
-        Self::Resets,
-        Self::Duplicates,
-        Self::Reorder,
-        Self::SlowLink,
-        Self::SlowNames,
-        Self::WallClock,
-        Self::WallStrobe,
-        Self::MonotonicOffset,
-        Self::ClockRate,
-        Self::Wiped,
-        Self::FewDescriptors,
-        Self::StarvedCpu,
-        Self::ConnectionFlood,
-        Self::PowerCut,
-        Self::DiskPause,
-        Self::RollingRestart,
-        Self::LevelRaise,
-    ];
-
-    /// Returns a human-readable description of the fault.
-    #[must_use]
-    pub fn description(self) -> &'static str {
-        match self {
-            Self::Kill => "kill -9, started again later",
-            Self::KillInRecovery => "kill -9, and again while it recovers",
-            Self::PauseShort => "SIGSTOP for less than a ttl",
-            Self::PauseLong => "SIGSTOP for longer than a ttl",
-            Self::CutFromPeers => "no packets between it and the other nodes; clients reach it",
-            Self::Isolated => "no packets to or from anybody",
-            Self::OneWayIn => "it hears nothing from the other nodes, they hear it",
-            Self::OneWayOut => "the other nodes do not hear it, it hears them",
-            Self::Bridge => "no packets between it and one other node; the third one reaches both",
-            Self::OneNodeOnly => "the client reaches one node only",
-            Self::Loss => "a share of all packets to it is lost",
-            Self::Resets => "its connections are reset in mid-call, again and again",
-            Self::Duplicates => "every packet to it comes twice",
-            Self::Reorder => "a share of the packets that it sends is late, and overtaken by later ones",
-            Self::SlowLink => "what it sends is limited to a few kilobytes a second",
-            Self::SlowNames => "its name servers are slow, fail, or are silent",
-            Self::WallClock => "its wall clock jumps by an hour",
-            Self::WallStrobe => "its wall clock jumps forth and back, many times a second",
-            Self::MonotonicOffset => "started again with a monotonic clock that is days apart",
-            Self::ClockRate => "its clock runs fast or slow by the drift bound",
-            Self::Wiped => "its folder is emptied: it must join again",
-            Self::FewDescriptors => "it may open no more files",
-            Self::StarvedCpu => "it runs a tenth of the time, in slices",
-            Self::ConnectionFlood => "hundreds of idle connections to its client port",
-            Self::PowerCut => "killed, and everything that was not flushed is gone",
-            Self::DiskPause => "no fsync ends for 0.5 to 5 s",
-            Self::RollingRestart => "the nodes are restarted one after another",
-            Self::LevelRaise => "the nodes are restarted with a higher format level, which is then raised",
-        }
+    /// Returns all faults, in declaration order.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied()
     }
 
     /// Returns the roles to which the fault applies. See [`ChaosFault::inapplicable_reason`] for the others.
     #[must_use]
     pub fn roles(self) -> Vec<VictimRole> {
-        [VictimRole::Leader, VictimRole::Follower, VictimRole::Client, VictimRole::All]
-            .into_iter()
-            .filter(|role| self.inapplicable_reason(*role).is_none())
-            .collect()
+        let roles = [VictimRole::Leader, VictimRole::Follower, VictimRole::Client, VictimRole::All];
+        roles.into_iter().filter(|role| self.inapplicable_reason(*role).is_none()).collect()
     }
 
     /// Returns why the fault does not apply to `role`, or `None` if it does.
@@ -274,23 +239,6 @@ pub enum FaultScope {
 }
 
 impl Capability {
-    pub const ALL: [Self; 14] = [
-        Self::NetworkNamespaces,
-        Self::PacketDuplication,
-        Self::Nat,
-        Self::RateLimit,
-        Self::TrafficClasses,
-        Self::FakeTime,
-        Self::TimeNamespaces,
-        Self::ProcessLimits,
-        Self::PowerCuts,
-        Self::Failpoints,
-        Self::TestClock,
-        Self::FormatLevels,
-        Self::Dns,
-        Self::RejoinAfterWipe,
-    ];
-
     /// Returns whether the capability belongs to the target rather than the machine. Such capabilities are not used
     /// when comparing targets.
     #[must_use]
@@ -340,9 +288,9 @@ impl FromStr for ChaosFault {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match Self::ALL.into_iter().find(|fault| fault.to_string() == text) {
-            Some(fault) => Ok(fault),
-            None => bail!("{text:?} is no fault: {}", Self::ALL.map(|fault| fault.to_string()).join(", ")),
-        }
+        let names = || Self::all().map(|fault| fault.to_string()).collect::<Vec<_>>().join(", ");
+        Self::all()
+            .find(|fault| fault.to_string() == text)
+            .with_context(|| format!("{text:?} is no fault: {}", names()))
     }
 }

@@ -1,6 +1,5 @@
 //! A target-independent interface for lock clients.
 
-use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -127,10 +126,7 @@ impl EtcdLocker {
                 self.current = (self.current + 1) % self.clients.len();
             }
         };
-        match timeout(time_limit, attempts).await {
-            Ok(response) => response,
-            Err(_) => bail!("no node answered in time"),
-        }
+        timeout(time_limit, attempts).await.unwrap_or_else(|_| bail!("no node answered in time"))
     }
 }
 
@@ -144,13 +140,7 @@ impl Locker for EtcdLocker {
         Ok(Self { clients, current })
     }
 
-    async fn lock(
-        &mut self,
-        name: &str,
-        ttl: Duration,
-        wait: Duration,
-        keep_lease_alive: bool,
-    ) -> Result<Option<EtcdHold>> {
+    async fn lock(&mut self, name: &str, ttl: Duration, wait: Duration, keep_alive: bool) -> Result<Option<EtcdHold>> {
         // etcd TTLs are in whole seconds.
         let ttl_s = i64::try_from(ttl.as_secs())?;
         let lease = self.call_with_retry(wait, |mut etcd| async move { etcd.lease_grant(ttl_s).await }).await?;
@@ -159,11 +149,11 @@ impl Locker for EtcdLocker {
         let locked = loop {
             tokio::select! {
                 locked = &mut locking => break locked,
-                () = tokio::time::sleep(ttl / 3), if keep_lease_alive => {
+                () = tokio::time::sleep(ttl / 3), if keep_alive => {
                     // Sessions in etcd's client library also renew while waiting. The result is ignored: an expired
                     // lease is detected when the lock is granted.
-                    let keep_alive = |mut etcd: EtcdClient| async move { etcd.lease_keep_alive(lease).await };
-                    let _alive = self.call_with_retry(ttl / 3, keep_alive).await;
+                    let renew = |mut etcd: EtcdClient| async move { etcd.lease_keep_alive(lease).await };
+                    let _alive = self.call_with_retry(ttl / 3, renew).await;
                 }
             }
         };

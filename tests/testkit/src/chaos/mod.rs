@@ -53,3 +53,7 @@ pub use verify::recheck_run;
 pub fn print_progress(line: &str) {
     eprintln!("{line}");
 }
+
+fn to_millis(time: std::time::Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

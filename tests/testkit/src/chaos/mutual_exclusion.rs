@@ -102,16 +102,7 @@ impl ExclusionVerdict {
     /// Checks the clients' recorded histories.
     #[must_use]
     pub fn from_records(records: &[Record]) -> Self {
-        Self::from_intervals(HoldInterval::from_records(records))
-    }
-
-    /// Returns whether no violation was found.
-    #[must_use]
-    pub fn is_clean(&self) -> bool {
-        self.overlaps + self.expired_grants + self.tokens_out_of_order == 0
-    }
-
-    fn from_intervals(intervals: Vec<HoldInterval>) -> Self {
+        let intervals = HoldInterval::from_records(records);
         let mut verdict = Self { grants: intervals.len(), ..Self::default() };
         let mut by_name: BTreeMap<Arc<str>, Vec<HoldInterval>> = BTreeMap::new();
         for held in intervals {
@@ -123,6 +114,12 @@ impl ExclusionVerdict {
             verdict.check_token_order(&lock_intervals);
         }
         verdict
+    }
+
+    /// Returns whether no violation was found.
+    #[must_use]
+    pub fn is_clean(&self) -> bool {
+        self.overlaps + self.expired_grants + self.tokens_out_of_order == 0
     }
 
     /// `intervals` must be sorted by grant time.

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::target::{NodeSpec, StartOptions, Target};
+use crate::cluster::send_signal;
 
 const LOG_TAIL_BYTES_MAX: u64 = 16 << 10;
 
@@ -55,7 +56,6 @@ pub struct NodeProcess {
     pub wrapper: LaunchWrapper,
     log: PathBuf,
     child: Option<Child>,
-    stopped: bool,
     /// Offset in the log file at which the current process's output begins.
     log_start_offset: u64,
 }
@@ -65,7 +65,7 @@ impl NodeProcess {
     #[must_use]
     pub fn new(spec: NodeSpec, options: StartOptions, wrapper: LaunchWrapper) -> Self {
         let log = spec.run_dir.join(format!("node-{}.log", spec.id));
-        Self { spec, options, wrapper, log, child: None, stopped: false, log_start_offset: 0 }
+        Self { spec, options, wrapper, log, child: None, log_start_offset: 0 }
     }
 
     pub fn start(&mut self, target: &dyn Target) -> Result<()> {
@@ -78,7 +78,6 @@ impl NodeProcess {
         command.args(&argv[1..]).envs(self.wrapper.environment.iter().cloned());
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         self.child = Some(command.spawn().with_context(|| format!("{} does not start", argv[0]))?);
-        self.stopped = false;
         Ok(())
     }
 
@@ -101,22 +100,12 @@ impl NodeProcess {
             child.wait()?;
             self.remove_shared_memory(child.id());
         }
-        self.stopped = false;
         Ok(())
     }
 
     /// Sends a signal to the process if it is running.
-    pub fn signal(&mut self, signal: Signal) -> Result<()> {
-        if let Some(child) = &self.child {
-            let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
-            kill_process(pid, signal)?;
-            self.stopped = match signal {
-                Signal::STOP => true,
-                Signal::CONT => false,
-                _ => self.stopped,
-            };
-        }
-        Ok(())
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        self.child.as_ref().map_or(Ok(()), |child| send_signal(child, signal))
     }
 
     /// Returns whether the process has installed its SIGTERM handler. Right after startup, SIGTERM would kill it
@@ -128,12 +117,6 @@ impl NodeProcess {
         let caught = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
         // It is safe to send any signal to a zombie.
         status.contains("State:\tZ") || caught.is_none_or(|caught| caught >> (Signal::TERM.as_raw() - 1) & 1 == 1)
-    }
-
-    /// Returns whether the process is paused by SIGSTOP.
-    #[must_use]
-    pub fn is_stopped(&self) -> bool {
-        self.stopped
     }
 
     /// Returns the exit status if the process has exited.

@@ -64,11 +64,8 @@ impl PhaseTracker {
 
     /// Stops tracking the expiry of grants that match `lease` or `tokens`, because they were renewed or released.
     fn cancel_expiry(&self, lease: &str, tokens: &[u64]) {
-        self.with_state(|state| {
-            state
-                .expiring_leases
-                .retain(|_, (lease_id, held)| lease_id != lease && !held.iter().any(|token| tokens.contains(token)));
-        });
+        let has_token = |held: &[u64]| held.iter().any(|token| tokens.contains(token));
+        self.with_state(|state| state.expiring_leases.retain(|_, (id, held)| id != lease && !has_token(held)));
     }
 
     /// Records a grant. `ttl_ms` is set if the grant has its own lease.
@@ -111,11 +108,8 @@ impl JournalObserver {
 
 impl Observer for JournalObserver {
     fn sent(&self, operation: &Operation) -> u64 {
-        let number = self.journal.record_request(
-            self.worker,
-            || self.next_request_number.fetch_add(1, Ordering::Relaxed),
-            operation,
-        );
+        let next_number = || self.next_request_number.fetch_add(1, Ordering::Relaxed);
+        let number = self.journal.record_request(self.worker, next_number, operation);
         if let Operation::Acquire(acquire) = operation
             && acquire.ttl_ms > 0
         {

@@ -29,9 +29,8 @@ pub(super) fn find_unhandled_panics(dir: &Path) -> Result<Vec<String>> {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "log") {
             let text = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
-            found.extend(
-                unhandled_panics(&text).take(PANICS_PER_LOG_MAX).map(|line| format!("{}: {line}", path.display())),
-            );
+            let panics = unhandled_panics(&text).take(PANICS_PER_LOG_MAX);
+            found.extend(panics.map(|line| format!("{}: {line}", path.display())));
         }
     }
     Ok(found)
@@ -39,11 +38,8 @@ pub(super) fn find_unhandled_panics(dir: &Path) -> Result<Vec<String>> {
 
 fn unhandled_panics(text: &str) -> impl Iterator<Item = &str> {
     let lines: Vec<&str> = text.lines().collect();
-    let panics = (0..lines.len()).filter(|index| lines[*index].contains("panicked at")).collect::<Vec<_>>();
-    panics
-        .into_iter()
-        .filter(move |index| !is_handled(lines[*index], &lines[*index + 1..]))
-        .map(|index| text.lines().nth(index).unwrap_or_default())
+    let panics = text.lines().enumerate().filter(|(_, line)| line.contains("panicked at"));
+    panics.filter(move |(index, line)| !is_handled(line, &lines[index + 1..])).map(|(_, line)| line)
 }
 
 /// Returns whether a known panic was handled before the log ends or the next process starts. A panic with no further

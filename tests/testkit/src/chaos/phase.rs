@@ -89,9 +89,7 @@ impl PhaseTimeline {
                         let expires_at = end_times.lease_expiries.get(lease).copied();
                         let ended_at = released_at.into_iter().chain(expires_at).min();
                         timeline.add(Phase::Granted, record.worker, until, ended_at.unwrap_or(until));
-                        if let Some(end) =
-                            expires_at.filter(|end| released_at.is_none_or(|released_at| released_at > *end))
-                        {
+                        if let Some(end) = expires_at.filter(|end| released_at.is_none_or(|at| at > *end)) {
                             let before = Moment(end.0.saturating_sub(BEFORE_EXPIRY_MS * 1_000_000));
                             timeline.add(Phase::Expiring, record.worker, before, end.plus_ms(AFTER_EXPIRY_MS));
                         }
@@ -126,10 +124,8 @@ impl PhaseTimeline {
         let Some(intervals) = self.0.get(&phase) else { return false };
         let earliest = Moment(from.0.saturating_sub(INTERVAL_MS_MAX * 1_000_000));
         let first = intervals.partition_point(|interval| interval.from < earliest);
-        intervals[first..]
-            .iter()
-            .take_while(|interval| interval.from <= until)
-            .any(|interval| interval.until >= from && is_included(interval.worker))
+        let mut candidates = intervals[first..].iter().take_while(|interval| interval.from <= until);
+        candidates.any(|interval| interval.until >= from && is_included(interval.worker))
     }
 }
 

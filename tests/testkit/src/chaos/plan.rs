@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::coverage::{Coverage, CoverageCell};
 use super::fault::{ChaosFault, FaultScope, VictimRole};
 use super::phase::Phase;
+use super::to_millis;
 
 /// One planned fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,8 +53,7 @@ impl FaultPlan {
     /// Returns a plan of the given duration with no faults.
     #[must_use]
     pub fn empty(duration: Duration) -> Self {
-        let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        Self { steps: Vec::new(), duration_ms, start_at_first_level: false, small_logs: false }
+        Self { steps: Vec::new(), duration_ms: to_millis(duration), start_at_first_level: false, small_logs: false }
     }
 
     /// Generates a plan of the given duration from the faults that `is_allowed` accepts.
@@ -65,14 +65,9 @@ impl FaultPlan {
         is_allowed: impl Fn(ChaosFault) -> bool,
     ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let mut planned = coverage.clone();
-        let mut plan = Self {
-            steps: Vec::new(),
-            duration_ms,
-            start_at_first_level: false,
-            small_logs: random.random_ratio(1, SMALL_LOGS_ONE_IN),
-        };
+        let mut plan = Self { small_logs: random.random_ratio(1, SMALL_LOGS_ONE_IN), ..Self::empty(duration) };
+        let duration_ms = plan.duration_ms;
         let mut at_ms = 300;
         while at_ms + FAULT_GAP_MS < duration_ms {
             let remaining_ms = duration_ms - at_ms;

@@ -11,7 +11,7 @@ use leasehold_client::ClientOptions;
 use super::cpu_contention::AdaptiveDeadline;
 use super::node::{clear_dir, copy_dir};
 use super::print_progress;
-use super::target::agreed_leader_and_term;
+use super::target::{NodeSpec, agreed_leader_and_term};
 use super::testbed::Testbed;
 use crate::token_audit::{TokenAudit, acquire_token};
 
@@ -33,12 +33,8 @@ pub(super) async fn run_rollback_scenario(
     wall_clocks_were_correct: bool,
 ) -> Result<Vec<String>> {
     print_progress("older copies of the data folders are put back");
-    let mut scenario = DataRollbackScenario {
-        testbed,
-        audit: TokenAudit::default(),
-        wall_clocks_were_correct,
-        violations: Vec::new(),
-    };
+    let audit = TokenAudit::default();
+    let mut scenario = DataRollbackScenario { testbed, audit, wall_clocks_were_correct, violations: Vec::new() };
     scenario.start_nodes(&[1, 2, 3]).await?;
     scenario.check_convergence().await?;
     // The run may have started at the first format level.
@@ -85,10 +81,8 @@ impl DataRollbackScenario<'_> {
     async fn stop_nodes(&mut self, nodes: &[u64]) -> Result<()> {
         let deadline = self.testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
         for id in self.testbed.terminate_nodes(&deadline).await? {
-            self.violations.push(format!(
-                "node {id} of {nodes:?} did not end within {:?} of SIGTERM",
-                deadline.effective_timeout()
-            ));
+            let timeout = deadline.effective_timeout();
+            self.violations.push(format!("node {id} of {nodes:?} did not end within {timeout:?} of SIGTERM"));
         }
         Ok(())
     }
@@ -120,8 +114,7 @@ impl DataRollbackScenario<'_> {
 
     /// Acquires several locks and checks that their tokens increase.
     async fn check_grants(&mut self, stage: &str) -> Result<()> {
-        let mut options =
-            ClientOptions::new(self.testbed.node_specs().iter().map(super::target::NodeSpec::client_address));
+        let mut options = ClientOptions::new(self.testbed.node_specs().iter().map(NodeSpec::client_address));
         options.dialer = self.testbed.target.dialer();
         let (goal, deadline) =
             (self.audit.grants + GRANTS_PER_CHECK, self.testbed.contention_monitor.deadline(RECOVERY_TIMEOUT));

@@ -20,18 +20,14 @@ use super::print_progress;
 use super::report::RunReport;
 use super::rollback::run_rollback_scenario;
 use super::target::Target;
-use super::testbed::{Testbed, TestbedSettings};
+use super::testbed::{NODES, Testbed};
 use super::verify::{self, ChaosVerdict};
 use crate::checker::Invariant;
 use crate::clock::Moment;
 use crate::disk;
 
-const NODES: u64 = 3;
 /// Far beyond the drift bound: leases expire 20% early.
 const BEYOND_DRIFT_PPM: i64 = 250_000;
-/// Base size of a node's disk. `DISK_BYTES_PER_MINUTE` is added for each minute of the run.
-const DISK_BYTES_BASE: u64 = 192 << 20;
-const DISK_BYTES_PER_MINUTE: u64 = 64 << 20;
 
 #[derive(Debug, Clone)]
 pub struct RunOptions {
@@ -93,22 +89,8 @@ async fn run_to_completion(
 ) -> Result<ChaosOutcome> {
     fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;
     let plan = prepare_plan(&target, &mut capabilities, options)?;
-    let minutes = options.duration.as_secs() / 60;
-    let settings = TestbedSettings {
-        nodes: NODES,
-        clients: options.clients,
-        workers: options.workers,
-        locks: options.locks,
-        seed: options.seed,
-        dir: options.dir.clone(),
-        disk_bytes: DISK_BYTES_BASE + DISK_BYTES_PER_MINUTE * minutes,
-        start_at_first_level: plan.start_at_first_level,
-        small_logs: plan.small_logs,
-        environment: options.environment.clone(),
-        workload: options.workload,
-    };
     let setup_started = Moment::now();
-    let mut testbed = Testbed::start(target, capabilities, &settings).await?;
+    let mut testbed = Testbed::start(target, capabilities, options, &plan).await?;
     if options.beyond_drift {
         for id in 1..=NODES {
             testbed.set_clock(id, BEYOND_DRIFT_PPM, 0)?;
@@ -130,8 +112,7 @@ async fn run_to_completion(
     if options.workload == WorkloadKind::Everything && testbed.target.capabilities().contains(&Capability::FormatLevels)
     {
         let moves_clocks = |fault| matches!(fault, ChaosFault::WallClock | ChaosFault::WallStrobe);
-        let wall_clocks_were_correct =
-            !plan_outcome.faults.iter().any(|completed_fault| moves_clocks(completed_fault.step.fault));
+        let wall_clocks_were_correct = !plan_outcome.faults.iter().any(|fault| moves_clocks(fault.step.fault));
         verdict.violations.append(&mut run_rollback_scenario(&mut testbed, wall_clocks_were_correct).await?);
     }
     let leaders = testbed.leader_monitor.changes();
@@ -150,8 +131,9 @@ async fn run_to_completion(
         plan_outcome: &plan_outcome,
         verdict: &verdict,
         phases: &phases,
+        coverage: &coverage,
     };
-    let mut report = RunReport::new(&input, &capabilities, &leaders, &coverage);
+    let mut report = RunReport::new(&input, &capabilities, &leaders);
     report.total_seconds = setup_started.elapsed().as_secs_f64();
     let is_clean = verdict.report.is_clean() && verdict.violations.is_empty();
     let violated_c4 = verdict.report.violations().iter().any(|violation| violation.invariant == Invariant::C4);
@@ -160,7 +142,7 @@ async fn run_to_completion(
         (false, true) => !is_clean,
         (false, false) => is_clean,
     };
-    write_reports(options, &plan, &report, &verdict, matches_expectation)?;
+    write_reports(&input, &report, matches_expectation)?;
     Ok(ChaosOutcome { report, coverage, matches_expectation })
 }
 
@@ -174,6 +156,7 @@ pub(super) struct ReportInput<'a> {
     pub(super) plan_outcome: &'a PlanOutcome,
     pub(super) verdict: &'a ChaosVerdict,
     pub(super) phases: &'a PhaseTimeline,
+    pub(super) coverage: &'a Coverage,
 }
 
 /// Determines the supported faults, reports the unsupported ones and generates the plan.
@@ -184,10 +167,7 @@ fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, optio
     }
     if options.workload == WorkloadKind::Compete {
         // Targets that are compared must face the same faults.
-        Capability::ALL
-            .into_iter()
-            .filter(|capability| capability.is_target_specific())
-            .for_each(|capability| capabilities.remove(capability));
+        capabilities.remove_target_specific();
     }
     if options.workload == WorkloadKind::Tokens {
         // Older format levels do not support access tokens.
@@ -198,10 +178,8 @@ fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, optio
         Some(plan) => plan.clone(),
         None if options.beyond_drift => FaultPlan::empty(options.duration),
         None => {
-            let is_allowed = |fault| {
-                capabilities.supports(fault)
-                    && (options.fault_filter.is_empty() || options.fault_filter.contains(&fault))
-            };
+            let is_selected = |fault| options.fault_filter.is_empty() || options.fault_filter.contains(&fault);
+            let is_allowed = |fault| capabilities.supports(fault) && is_selected(fault);
             FaultPlan::generate(options.seed, options.duration, &options.coverage, is_allowed)
         }
     };
@@ -210,13 +188,8 @@ fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, optio
 }
 
 /// Writes the reports. The other artifacts are kept only if the outcome was unexpected or `keep_output` is set.
-fn write_reports(
-    options: &RunOptions,
-    plan: &FaultPlan,
-    report: &RunReport,
-    verdict: &ChaosVerdict,
-    matches_expectation: bool,
-) -> Result<()> {
+fn write_reports(input: &ReportInput<'_>, report: &RunReport, matches_expectation: bool) -> Result<()> {
+    let ReportInput { options, plan, verdict, .. } = input;
     let dir = &options.dir;
     fs::write(dir.join("report.json"), serde_json::to_string_pretty(report)?)?;
     fs::write(dir.join("verdict.txt"), format!("{}\n{}\n", verdict.report, verdict.violations.join("\n")))?;

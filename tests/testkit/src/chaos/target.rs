@@ -2,21 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::{self, File};
-use std::future::Future;
-use std::io::BufReader;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::{Command, ExitStatus, Stdio};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use leasehold_client::ClientOptions;
 use leasehold_platform::net::Dialer;
+use leasehold_proto::v1::StatusResponse;
 
 use super::fault::Capability;
 use super::net::names_are_possible;
 use crate::checker::FinalNodeState;
-use crate::cluster::{StatusClient, dialer_from_secret, free_port};
+use crate::cluster::{StatusClient, dialer_from_secret, dump_raft_log};
 use crate::dump::NodeLog;
 
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -41,37 +40,6 @@ pub struct NodeSpec {
 }
 
 impl NodeSpec {
-    /// Creates specs for `nodes` nodes on loopback, with all files under `run_dir`.
-    pub fn on_loopback(run_dir: &Path, nodes: u64) -> Result<Vec<Self>> {
-        let spec = |id| {
-            let data_dir = run_dir.join(format!("node-{id}"));
-            fs::create_dir_all(&data_dir)?;
-            Ok(Self {
-                id,
-                address: "127.0.0.1".into(),
-                hostname: "127.0.0.1".into(),
-                client_port: free_port()?,
-                peer_port: free_port()?,
-                http_port: free_port()?,
-                data_dir,
-                peers: String::new(),
-                run_dir: run_dir.to_owned(),
-            })
-        };
-        let mut specs = (1..=nodes).map(spec).collect::<Result<Vec<_>>>()?;
-        Self::assign_peers(&mut specs);
-        Ok(specs)
-    }
-
-    /// Sets `peers` in every spec to the peer addresses of all nodes.
-    pub(super) fn assign_peers(specs: &mut [Self]) {
-        let peer = |spec: &Self| format!("{}={}:{}", spec.id, spec.hostname, spec.peer_port);
-        let peers = specs.iter().map(peer).collect::<Vec<_>>().join(",");
-        for spec in specs {
-            spec.peers.clone_from(&peers);
-        }
-    }
-
     /// Returns the `address:port` that clients connect to.
     #[must_use]
     pub fn client_address(&self) -> String {
@@ -243,14 +211,8 @@ impl LeaseholdTarget {
         Ok(path)
     }
 
-    fn dump_log(&self, spec: &NodeSpec, others: &[NodeLog]) -> Result<NodeLog> {
-        let path = spec.run_dir.join(format!("node-{}.dump", spec.id));
-        let mut command = Command::new(&self.binary);
-        command.args(["debug", "log", "--data-dir"]).arg(&spec.data_dir);
-        let output = command.stdin(Stdio::null()).stdout(File::create(&path)?).output()?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`debug log` of node {}: {}: {stderr}", spec.id, output.status);
-        Ok(NodeLog::read_deduplicated(spec.id, BufReader::new(File::open(&path)?), others)?)
+    async fn fetch_status(&self, node: &NodeSpec) -> Option<StatusResponse> {
+        StatusClient::fetch_with_dialer(&self.dialer(), &node.client_address()).await
     }
 }
 
@@ -302,7 +264,7 @@ impl Target for LeaseholdTarget {
 
     fn status<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, Option<NodeStatus>> {
         Box::pin(async move {
-            let status = StatusClient::fetch_with_dialer(&self.dialer(), &node.client_address()).await?;
+            let status = self.fetch_status(node).await?;
             let applied = status.nodes.iter().find(|state| state.id == node.id).map_or(0, |state| state.applied);
             Some(NodeStatus { term: status.term, leader: status.leader, applied })
         })
@@ -310,13 +272,10 @@ impl Target for LeaseholdTarget {
 
     fn has_joined<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let Some(status) = StatusClient::fetch_with_dialer(&self.dialer(), &node.client_address()).await else {
-                return false;
-            };
+            let Some(status) = self.fetch_status(node).await else { return false };
             let local = status.nodes.iter().find(|state| state.id == node.id);
-            status.leader.is_some()
-                && status.trouble.is_empty()
-                && local.is_some_and(|local| local.catching_up.is_none())
+            let is_caught_up = local.is_some_and(|local| local.catching_up.is_none());
+            status.leader.is_some() && status.trouble.is_empty() && is_caught_up
         })
     }
 
@@ -324,7 +283,7 @@ impl Target for LeaseholdTarget {
         Box::pin(async move {
             for node in nodes {
                 // Trust only the leader: a node that has just started may report a stale membership.
-                if let Some(status) = StatusClient::fetch_with_dialer(&self.dialer(), &node.client_address()).await
+                if let Some(status) = self.fetch_status(node).await
                     && status.leader == Some(node.id)
                 {
                     return status.failures_tolerated.is_some_and(|failures| failures > 0);
@@ -337,16 +296,14 @@ impl Target for LeaseholdTarget {
     fn raise_level<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>> {
         let endpoints = nodes.iter().map(NodeSpec::client_address);
         let options = ClientOptions { dialer: self.dialer(), ..ClientOptions::new(endpoints) };
-        Box::pin(async move {
-            leasehold_client::raise_level(&options, None).await?;
-            Ok(())
-        })
+        Box::pin(async move { Ok(leasehold_client::raise_level(&options, None).await.map(drop)?) })
     }
 
     fn read_logs(&self, nodes: &[NodeSpec]) -> Result<Vec<NodeLog>> {
         let mut logs = Vec::new();
         for node in nodes {
-            logs.push(self.dump_log(node, &logs)?);
+            let path = node.run_dir.join(format!("node-{}.dump", node.id));
+            logs.push(dump_raft_log(&self.binary, node.id, &node.data_dir, &path, &logs)?);
         }
         NodeLog::propagate_commits(&mut logs);
         Ok(logs)

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
@@ -17,11 +17,18 @@ use super::fault::{Capability, ChaosFault};
 use super::leadership::LeaderMonitor;
 use super::net::{ChaosNetwork, Host, node_hostname};
 use super::node::{LaunchWrapper, NodeProcess};
+use super::plan::FaultPlan;
 use super::principals::ClientPrincipals;
+use super::run::RunOptions;
 use super::target::{LogRetention, NodeSpec, StartOptions, Target, agreed_leader_and_term};
 use crate::cluster::free_port;
 use crate::disk::Disk;
 
+/// Number of nodes in a cluster.
+pub(crate) const NODES: u64 = 3;
+/// Base size of a node's disk. `DISK_BYTES_PER_MINUTE` is added for each minute of the run.
+const DISK_BYTES_BASE: u64 = 192 << 20;
+const DISK_BYTES_PER_MINUTE: u64 = 64 << 20;
 /// Capacity of the phase event channel.
 const PHASE_EVENTS_MAX: usize = 64;
 /// How long a new cluster may take to form, and then to grant locks. Generous, because startup is not under test.
@@ -29,30 +36,6 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The nodes' monotonic clocks differ by up to a month.
 const MONOTONIC_OFFSET_S_MAX: u64 = 30 * 86_400;
-
-#[derive(Debug, Clone)]
-pub struct TestbedSettings {
-    pub nodes: u64,
-    /// Number of client processes.
-    pub clients: u32,
-    /// Number of workers per client process.
-    pub workers: u32,
-    /// Number of contended locks.
-    pub locks: u32,
-    /// Seed for all random choices.
-    pub seed: u64,
-    /// Output directory.
-    pub dir: PathBuf,
-    /// Size of each node's disk.
-    pub disk_bytes: u64,
-    /// Whether the cluster starts at the first format level.
-    pub start_at_first_level: bool,
-    /// Whether nodes use [`LogRetention::Short`].
-    pub small_logs: bool,
-    /// Extra environment variables for the nodes.
-    pub environment: Vec<(String, String)>,
-    pub workload: WorkloadKind,
-}
 
 /// A running cluster with its clients.
 #[derive(Debug)]
@@ -82,10 +65,10 @@ impl Testbed {
     pub async fn start(
         target: Arc<dyn Target>,
         capabilities: Capabilities,
-        settings: &TestbedSettings,
+        settings: &RunOptions,
+        plan: &FaultPlan,
     ) -> Result<Self> {
-        let hosts: Vec<Host> =
-            (1..=settings.nodes).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
+        let hosts: Vec<Host> = (1..=NODES).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
         let mut network = if capabilities.has(Capability::NetworkNamespaces) {
             ChaosNetwork::with_namespaces(&hosts)?
         } else {
@@ -97,37 +80,29 @@ impl Testbed {
         }
         let mut disks = Vec::new();
         if capabilities.has(Capability::PowerCuts) {
-            for id in 1..=settings.nodes {
-                disks.push(Disk::create(&settings.dir, &format!("n{id}"), settings.disk_bytes)?);
+            let disk_bytes = DISK_BYTES_BASE + DISK_BYTES_PER_MINUTE * (settings.duration.as_secs() / 60);
+            for id in 1..=NODES {
+                disks.push(Disk::create(&settings.dir, &format!("n{id}"), disk_bytes)?);
             }
         }
-        let specs = node_specs(settings, &network, has_dns, &disks)?;
-        let mut nodes = Vec::new();
-        for spec in &specs {
-            nodes.push(build_node(spec, settings, &network, &capabilities)?);
-        }
+        let specs = node_specs(&settings.dir, &network, has_dns, &disks)?;
+        let nodes = specs.iter().map(|spec| build_node(spec, settings, plan, &network, &capabilities));
+        let nodes = nodes.collect::<Result<_>>()?;
         let (phase_sender, phase_events) = mpsc::channel(PHASE_EVENTS_MAX);
+        let endpoints: Vec<_> = specs.iter().map(|spec| format!("{}:{}", spec.hostname, spec.client_port)).collect();
         let client_settings = ClientSettings {
-            endpoints: specs
-                .iter()
-                .map(|spec| format!("{}:{}", spec.hostname, spec.client_port))
-                .collect::<Vec<_>>()
-                .join(","),
+            endpoints: endpoints.join(","),
             workers: settings.workers,
             locks: settings.locks,
             seed: settings.seed,
             dir: settings.dir.clone(),
             subcommand_args: settings.workload.client_subcommand(target.name()),
-            sends_duplicates: !settings.start_at_first_level,
+            sends_duplicates: !plan.start_at_first_level,
             uses_access_tokens: settings.workload == WorkloadKind::Tokens,
         };
         let client = |number| {
-            ClientProcess::new(
-                number,
-                network.command_prefix(Host::Client(number)),
-                client_settings.clone(),
-                phase_sender.clone(),
-            )
+            let prefix = network.command_prefix(Host::Client(number));
+            ClientProcess::new(number, prefix, client_settings.clone(), phase_sender.clone())
         };
         let clients = (1..=settings.clients).map(client).collect();
         let leader_monitor = LeaderMonitor::start(&target, &specs);
@@ -145,26 +120,20 @@ impl Testbed {
             contention_monitor,
             phase_events,
         };
-        for id in 1..=settings.nodes {
+        for id in 1..=NODES {
             testbed.start_node(id)?;
         }
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
         let formed = testbed.wait_for_convergence(&deadline).await;
-        anyhow::ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
+        ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
         if settings.workload == WorkloadKind::Tokens {
             let (dir, clients) = (&settings.dir, settings.clients);
             testbed.principals = Some(ClientPrincipals::provision(&*testbed.target, &specs, dir, clients).await?);
         }
-        for client in &mut testbed.clients {
-            client.start()?;
-        }
+        testbed.clients.iter_mut().try_for_each(ClientProcess::start)?;
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
         let fewest_grants = testbed.wait_for_fresh_grants(1, &deadline).await;
-        anyhow::ensure!(
-            fewest_grants > 0,
-            "a client process has no first grant within {:?}",
-            deadline.effective_timeout()
-        );
+        ensure!(fewest_grants > 0, "a client process has no first grant within {:?}", deadline.effective_timeout());
         Ok(testbed)
     }
 
@@ -271,19 +240,15 @@ fn write_atomically(file: &Path, text: &str) -> Result<()> {
     Ok(fs::rename(partial, file)?)
 }
 
-fn node_specs(
-    settings: &TestbedSettings,
-    network: &ChaosNetwork,
-    has_dns: bool,
-    disks: &[Disk],
-) -> Result<Vec<NodeSpec>> {
+/// Assigns the addresses of all nodes and creates their data directories, on `disks` if there are any.
+pub(crate) fn node_specs(dir: &Path, network: &ChaosNetwork, has_dns: bool, disks: &[Disk]) -> Result<Vec<NodeSpec>> {
     let mut specs = Vec::new();
-    for id in 1..=settings.nodes {
+    for id in 1..=NODES {
         let has_namespace = network.namespace(Host::Node(id)).is_some();
         let address = if has_namespace { Host::Node(id).address() } else { "127.0.0.1".to_owned() };
         let port = |default_port| if has_namespace { Ok(default_port) } else { free_port() };
         let disk = disks.get(usize::try_from(id - 1)?);
-        let data_dir = disk.map_or_else(|| settings.dir.join(format!("node-{id}")), |disk| disk.path().join("data"));
+        let data_dir = disk.map_or_else(|| dir.join(format!("node-{id}")), |disk| disk.path().join("data"));
         fs::create_dir_all(&data_dir)?;
         specs.push(NodeSpec {
             id,
@@ -294,26 +259,28 @@ fn node_specs(
             http_port: port(7_402)?,
             data_dir,
             peers: String::new(),
-            run_dir: settings.dir.clone(),
+            run_dir: dir.to_owned(),
         });
     }
-    NodeSpec::assign_peers(&mut specs);
+    let peer = |spec: &NodeSpec| format!("{}={}:{}", spec.id, spec.hostname, spec.peer_port);
+    let peers = specs.iter().map(peer).collect::<Vec<_>>().join(",");
+    for spec in &mut specs {
+        spec.peers.clone_from(&peers);
+    }
     Ok(specs)
 }
 
 fn build_node(
     spec: &NodeSpec,
-    settings: &TestbedSettings,
+    settings: &RunOptions,
+    plan: &FaultPlan,
     network: &ChaosNetwork,
     capabilities: &Capabilities,
 ) -> Result<NodeProcess> {
     let file = |extension: &str| settings.dir.join(format!("node-{}.{extension}", spec.id));
-    let log_retention = if settings.small_logs { LogRetention::Short } else { LogRetention::Full };
-    let mut options = StartOptions {
-        level_max: settings.start_at_first_level.then_some(1),
-        log_retention,
-        ..StartOptions::default()
-    };
+    let log_retention = if plan.small_logs { LogRetention::Short } else { LogRetention::Full };
+    let level_max = plan.start_at_first_level.then_some(1);
+    let mut options = StartOptions { level_max, log_retention, ..StartOptions::default() };
     if capabilities.has(Capability::TestClock) {
         let clock = file("clock");
         fs::write(&clock, "0 0\n")?;

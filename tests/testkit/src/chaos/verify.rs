@@ -11,18 +11,19 @@ use anyhow::{Context, Result, ensure};
 use super::client::{ClientProcess, WorkloadKind};
 use super::coverage::{Coverage, CoverageCell};
 use super::cpu_contention::AdaptiveDeadline;
-use super::driver::{CompletedFault, PlanOutcome, last_lines};
+use super::driver::{CompletedFault, LOG_TAIL_LINES, PlanOutcome};
 use super::injection::Victim;
-use super::mutual_exclusion;
+use super::mutual_exclusion::ExclusionVerdict;
 use super::panics::find_unhandled_panics;
 use super::phase::{Phase, PhaseTimeline};
-use super::resource;
 use super::run::RunOptions;
 use super::testbed::Testbed;
+use super::{resource, to_millis};
 use crate::checker::{
     CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_fencing, check_progress,
 };
 use crate::clock::Moment;
+use crate::cluster::last_lines;
 use crate::dump::NodeLog;
 use crate::history::{self, History, Journal};
 
@@ -37,6 +38,9 @@ const RECOVERY_MARGIN_MS: u64 = 2_500;
 /// How late an expiry may be on a small machine. Scaled up under CPU contention.
 const EXPIRY_SLACK: Duration = Duration::from_secs(4);
 
+/// The final state of each node, by id.
+type FinalStates = BTreeMap<u64, FinalNodeState>;
+
 /// The result of verifying a run.
 #[derive(Debug)]
 pub(super) struct ChaosVerdict {
@@ -47,7 +51,7 @@ pub(super) struct ChaosVerdict {
     /// Number of updates lost by the unguarded resources. Locks alone do not prevent such losses.
     pub(super) unguarded_lost_updates: usize,
     /// The result of the client-side mutual exclusion check. Only set for the compete workload.
-    pub(super) exclusion: Option<mutual_exclusion::ExclusionVerdict>,
+    pub(super) exclusion: Option<ExclusionVerdict>,
     /// Time from healing the last fault until all nodes converged.
     pub(super) time_to_converge: Option<Duration>,
     pub(super) time_to_fresh_grants: Option<Duration>,
@@ -73,11 +77,9 @@ pub(super) async fn verify_run(
     }
     let shutdown_deadline = testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
     for id in testbed.terminate_nodes(&shutdown_deadline).await? {
-        let output = last_lines(&testbed.node(id).log_tail()?);
-        violations.push(format!(
-            "node {id} did not end within {:?} of SIGTERM:\n{output}",
-            shutdown_deadline.effective_timeout()
-        ));
+        let output = last_lines(&testbed.node(id).log_tail()?, LOG_TAIL_LINES);
+        let timeout = shutdown_deadline.effective_timeout();
+        violations.push(format!("node {id} did not end within {timeout:?} of SIGTERM:\n{output}"));
     }
     violations.extend(find_unhandled_panics(&options.dir)?);
     let nodes = testbed.target.read_logs(&testbed.node_specs()).unwrap_or_else(|error| {
@@ -88,13 +90,12 @@ pub(super) async fn verify_run(
     let recovery =
         Recovery { healed_at: deadline.started_at(), converged_at, time_limit, new_grants, nodes: final_states };
     let history = History { records: read_journals(&options.dir)?, faults: outages_of(outcome) };
-    let scaled_ms = |slack: Duration| {
-        u64::try_from(slack.mul_f64(testbed.contention_monitor.slowdown_factor()).as_millis()).unwrap_or(u64::MAX)
-    };
+    let scaled_ms = |slack: Duration| to_millis(slack.mul_f64(testbed.contention_monitor.slowdown_factor()));
     let notification_slack = Duration::from_millis(TimingBounds::default().notification_slack_ms);
     let (expiry_slack_ms, notification_slack_ms) = (scaled_ms(EXPIRY_SLACK), scaled_ms(notification_slack));
     let bounds = TimingBounds { expiry_slack_ms, notification_slack_ms, ..TimingBounds::default() };
-    let (checker_input, mut report, exclusion) = check_workload(options.workload, history, nodes, bounds);
+    let mut checker_input = CheckerInput { history, node_logs: nodes, bounds };
+    let (mut report, exclusion) = check_workload(options.workload, &mut checker_input);
     check_progress(&recovery, &mut report);
     let resources = resource::replay_log(&resource::log_path(&options.dir))?;
     let mut unguarded_lost_updates = 0;
@@ -106,12 +107,11 @@ pub(super) async fn verify_run(
         violations.push(exclusion.to_string());
         violations.extend(exclusion.examples.iter().cloned());
     }
-    let converged_at = has_converged.then(|| converged_at.since(deadline.started_at()));
     Ok(ChaosVerdict {
         checker_input,
         report,
         violations,
-        time_to_converge: converged_at,
+        time_to_converge: has_converged.then(|| converged_at.since(deadline.started_at())),
         time_to_fresh_grants,
         exclusion,
         unguarded_lost_updates,
@@ -136,33 +136,18 @@ pub fn recheck_run(dir: &Path) -> Result<Report> {
 
 /// Runs the checker. For the compete workload, the checker sees only the logs, and the history goes through the
 /// target-independent mutual exclusion check.
-fn check_workload(
-    workload: WorkloadKind,
-    history: History,
-    node_logs: Vec<NodeLog>,
-    bounds: TimingBounds,
-) -> (CheckerInput, Report, Option<mutual_exclusion::ExclusionVerdict>) {
-    match workload {
-        WorkloadKind::Everything | WorkloadKind::Tokens => {
-            let checker_input = CheckerInput { history, node_logs, bounds };
-            let report = check(&checker_input);
-            (checker_input, report, None)
-        }
-        WorkloadKind::Compete => {
-            let mut checker_input = CheckerInput { history: History::default(), node_logs, bounds };
-            let report = check(&checker_input);
-            let exclusion = mutual_exclusion::ExclusionVerdict::from_records(&history.records);
-            checker_input.history = history;
-            (checker_input, report, Some(exclusion))
-        }
+fn check_workload(workload: WorkloadKind, input: &mut CheckerInput) -> (Report, Option<ExclusionVerdict>) {
+    if workload != WorkloadKind::Compete {
+        return (check(input), None);
     }
+    let history = std::mem::take(&mut input.history);
+    let report = check(input);
+    input.history = history;
+    (report, Some(ExclusionVerdict::from_records(&input.history.records)))
 }
 
 /// Waits for the nodes to converge. Returns whether they did, and the final state that each one reports.
-async fn wait_for_final_states(
-    testbed: &mut Testbed,
-    deadline: &AdaptiveDeadline,
-) -> (bool, BTreeMap<u64, FinalNodeState>) {
+async fn wait_for_final_states(testbed: &mut Testbed, deadline: &AdaptiveDeadline) -> (bool, FinalStates) {
     loop {
         let has_converged = testbed.wait_for_convergence(deadline).await;
         let final_states = testbed.target.final_states(&testbed.node_specs()).await;
@@ -181,11 +166,8 @@ async fn stop_clients(testbed: &mut Testbed, violations: &mut Vec<String>) -> Re
     let deadline = testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
     for client in &mut testbed.clients {
         if !client.wait_for_exit(&deadline).await? {
-            violations.push(format!(
-                "client {} did not end within {:?}",
-                client.number(),
-                deadline.effective_timeout()
-            ));
+            let timeout = deadline.effective_timeout();
+            violations.push(format!("client {} did not end within {timeout:?}", client.number()));
         }
     }
     Ok(())
@@ -228,7 +210,7 @@ fn fault_outage(fault: &CompletedFault) -> history::FaultRecord {
 
 /// Sets each node's final state from its log, at the last index that all nodes have reached. The leader may append
 /// another entry while the nodes are shutting down.
-fn update_final_states_from_logs(final_states: &mut BTreeMap<u64, FinalNodeState>, nodes: &[NodeLog]) {
+fn update_final_states_from_logs(final_states: &mut FinalStates, nodes: &[NodeLog]) {
     let common = nodes.iter().map(|log| log.last_committed().map(|end| end.index)).min().flatten();
     for log in nodes {
         let entry = common.and_then(|index| log.entry_at(index)).map(|entry| &**entry);
@@ -256,10 +238,8 @@ pub(super) fn phases_hit_by(fault: &CompletedFault, phases: &PhaseTimeline) -> V
         Victim::Client(number) => ClientProcess::number_for_worker(worker) == number,
         Victim::Node(_) | Victim::AllNodes => true,
     };
-    Phase::ALL
-        .into_iter()
-        .filter(|phase| phases.was_in_phase(*phase, fault.injection_window.0, until, is_affected))
-        .collect()
+    let is_hit = |phase: &Phase| phases.was_in_phase(*phase, fault.injection_window.0, until, is_affected);
+    Phase::ALL.into_iter().filter(is_hit).collect()
 }
 
 #[cfg(test)]

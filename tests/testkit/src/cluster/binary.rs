@@ -42,10 +42,8 @@ fn find_or_build() -> Result<PathBuf> {
 /// changes the features of its dependencies and recompiles them.
 fn is_up_to_date(program: &Path) -> bool {
     let modified_at = |path: &Path| std::fs::metadata(path).and_then(|found| found.modified()).ok();
-    let (Some(built_at), Ok(dep_info)) = (modified_at(program), std::fs::read_to_string(program.with_extension("d")))
-    else {
-        return false;
-    };
+    let Some(built_at) = modified_at(program) else { return false };
+    let Ok(dep_info) = std::fs::read_to_string(program.with_extension("d")) else { return false };
     let Some((_, sources)) = dep_info.split_once(": ") else { return false };
     // Spaces in paths are escaped.
     let sources = sources.trim_end().replace("\\ ", "\0");

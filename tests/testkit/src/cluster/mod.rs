@@ -11,7 +11,8 @@ mod proxy;
 mod status;
 
 pub use binary::{client_example, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
-pub use node::Node;
+pub use node::{Node, last_lines};
+pub(crate) use node::{dump_raft_log, send_signal};
 pub use ports::free_port;
 pub use proxy::Proxy;
 pub use status::{StatusClient, eventually};
@@ -105,18 +106,12 @@ impl Cluster {
         let mut port_conflicts = 0;
         loop {
             let mut cluster = Self::prepare(&options)?;
-            for node in cluster.nodes.values_mut() {
-                node.start()?;
+            cluster.nodes.values_mut().try_for_each(Node::start)?;
+            let Err(error) = cluster.wait_until_ready().await else { return Ok(cluster) };
+            if port_conflicts >= PORT_CONFLICTS_MAX || !cluster.nodes.values().any(Node::has_port_conflict) {
+                return Err(error.context(cluster.log_tails()));
             }
-            match cluster.wait_until_ready().await {
-                Ok(()) => return Ok(cluster),
-                Err(_)
-                    if port_conflicts < PORT_CONFLICTS_MAX && cluster.nodes.values().any(Node::has_port_conflict) =>
-                {
-                    port_conflicts += 1
-                }
-                Err(error) => return Err(error.context(cluster.log_tails())),
-            }
+            port_conflicts += 1;
         }
     }
 
@@ -130,10 +125,7 @@ impl Cluster {
             let (tuning, extra_config) = (options.tuning.join("\n"), options.config.join("\n"));
             std::fs::write(config, format!("[tuning]\n{tuning}\n{extra_config}\n"))?;
         }
-        let mut peers = Vec::new();
-        for id in 1..=options.nodes {
-            peers.push((id, free_port()?));
-        }
+        let peers = (1..=options.nodes).map(|id| Ok((id, free_port()?))).collect::<Result<Vec<_>>>()?;
         let peers_text = peers.iter().map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
         let mut flags: Vec<&str> = options.flags.iter().map(String::as_str).collect();
         let mut dialer = Dialer::tcp();
@@ -189,9 +181,7 @@ impl Cluster {
 
     /// Assigns every node a new peer port, effective from its next start.
     pub fn change_peer_ports(&mut self) -> Result<()> {
-        for node in self.nodes.values_mut() {
-            node.change_peer_port()?;
-        }
+        self.nodes.values_mut().try_for_each(Node::change_peer_port)?;
         self.update_peer_lists();
         Ok(())
     }
@@ -235,8 +225,12 @@ impl Cluster {
             (local.member_id != old_raft_id && local.catching_up.is_none() && status.trouble.is_empty())
                 .then_some(local.member_id)
         };
-        let description = format!("node {id} is a voter with a new folder");
-        eventually(CLUSTER_TIMEOUT, &description, joined).await.with_context(|| self.log_tails())
+        self.wait_for(&format!("node {id} is a voter with a new folder"), joined).await
+    }
+
+    /// Like [`eventually`], but the error includes the end of every node's output.
+    async fn wait_for<T, F: Future<Output = Option<T>>>(&self, condition: &str, poll: impl FnMut() -> F) -> Result<T> {
+        eventually(CLUSTER_TIMEOUT, condition, poll).await.with_context(|| self.log_tails())
     }
 
     #[must_use]
@@ -263,21 +257,29 @@ impl Cluster {
 
     /// Waits until all running nodes, including the leader itself, report the same leader.
     pub async fn wait_for_leader(&self) -> Result<u64> {
-        eventually(CLUSTER_TIMEOUT, "all running nodes name one leader", || self.agreed_leader())
-            .await
-            .with_context(|| self.log_tails())
+        self.wait_for("all running nodes name one leader", || self.agreed_leader()).await
     }
 
     async fn agreed_leader(&self) -> Option<u64> {
         let mut leader = None;
         for node in self.nodes.values().filter(|node| node.is_responsive()) {
-            let reported = StatusClient::fetch_with_dialer(&self.dialer, &node.client_address()).await?.leader?;
+            let reported = self.status(node.id()).await?.leader?;
             if leader.is_some_and(|leader| leader != reported) || !self.node(reported).is_responsive() {
                 return None;
             }
             leader = Some(reported);
         }
         leader
+    }
+
+    /// Returns the applied index of every running node, or `None` if one of them does not respond.
+    async fn applied_indexes(&self) -> Option<Vec<u64>> {
+        let mut applied = Vec::new();
+        for node in self.nodes.values().filter(|node| node.is_responsive()) {
+            let status = self.status(node.id()).await?;
+            applied.push(status.nodes.iter().find(|state| state.id == node.id())?.applied);
+        }
+        Some(applied)
     }
 
     /// Waits until all running nodes report the same leader and applied index.
@@ -288,18 +290,12 @@ impl Cluster {
         let (started, at_start) = (Moment::now(), std::sync::OnceLock::new());
         let caught_up = || async {
             let leader = self.agreed_leader().await?;
-            let mut applied = Vec::new();
-            for node in self.nodes.values().filter(|node| node.is_responsive()) {
-                let status = StatusClient::fetch_with_dialer(&self.dialer, &node.client_address()).await?;
-                applied.push(status.nodes.iter().find(|state| state.id == node.id())?.applied);
-            }
+            let applied = self.applied_indexes().await?;
             let (least, most) = (applied.iter().copied().min(), applied.iter().copied().max());
             let has_caught_up = least >= *at_start.get_or_init(|| most) && started.elapsed() > CLUSTER_TIMEOUT / 10;
             (least == most || has_caught_up).then_some(leader)
         };
-        eventually(CLUSTER_TIMEOUT, "all running nodes have applied the same", caught_up)
-            .await
-            .with_context(|| self.log_tails())
+        self.wait_for("all running nodes have applied the same", caught_up).await
     }
 
     /// Returns the cluster's final state for the progress check. `healed_at` is when the last fault was removed,
@@ -322,12 +318,9 @@ impl Cluster {
     async fn node_states(&self) -> BTreeMap<u64, FinalNodeState> {
         let mut nodes = BTreeMap::new();
         for node in self.nodes.values().filter(|node| node.is_responsive()) {
-            let status =
-                StatusClient::fetch_with_dialer(&self.dialer, &node.client_address()).await.unwrap_or_default();
-            let local = status.nodes.iter().find(|state| state.id == node.id());
-            let end =
-                FinalNodeState { leader: status.leader, applied: local.map_or(0, |local| local.applied), hash: None };
-            nodes.insert(node.id(), end);
+            let status = self.status(node.id()).await.unwrap_or_default();
+            let applied = status.nodes.iter().find(|state| state.id == node.id()).map_or(0, |local| local.applied);
+            nodes.insert(node.id(), FinalNodeState { leader: status.leader, applied, hash: None });
         }
         nodes
     }
@@ -338,18 +331,12 @@ impl Cluster {
         let target = tokio::sync::OnceCell::new();
         let caught_up = || async {
             let leader = self.agreed_leader().await?;
-            let mut applied = Vec::new();
-            for node in self.nodes.values().filter(|node| node.is_responsive()) {
-                let status = StatusClient::fetch_with_dialer(&self.dialer, &node.client_address()).await?;
-                applied.push(status.nodes.iter().find(|state| state.id == node.id())?.applied);
-            }
+            let applied = self.applied_indexes().await?;
             let most = applied.iter().copied().max()?;
             let target = *target.get_or_init(|| async { most }).await;
             applied.iter().all(|applied| *applied >= target).then_some(leader)
         };
-        eventually(CLUSTER_TIMEOUT, "all running nodes have caught up", caught_up)
-            .await
-            .with_context(|| self.log_tails())
+        self.wait_for("all running nodes have caught up", caught_up).await
     }
 
     async fn wait_until_ready(&mut self) -> Result<()> {
@@ -358,10 +345,8 @@ impl Cluster {
             if self.agreed_leader().await.is_some() {
                 return Ok(());
             }
-            if let Some(node) =
-                self.nodes.values_mut().find_map(|node| node.exit_status().map(|status| (node.id(), status)))
-            {
-                bail!("node {} ended at once: {}", node.0, node.1);
+            if let Some((id, status)) = self.nodes.iter_mut().find_map(|(id, node)| Some((id, node.exit_status()?))) {
+                bail!("node {id} ended at once: {status}");
             }
             status::sleep_poll_interval().await;
         }
@@ -420,8 +405,7 @@ impl Cluster {
         }
         let mut logs = Vec::new();
         for node in self.nodes.values().filter(|node| Some(node.id()) != excluded) {
-            let log = node.dump_log_deduplicated(&logs)?;
-            logs.push(log);
+            logs.push(node.dump_log_deduplicated(&logs)?);
         }
         NodeLog::propagate_commits(&mut logs);
         Ok(logs)

@@ -200,8 +200,7 @@ impl Node {
             command.env(FAILPOINTS_ENV_VAR, startup_failpoints.join(";"));
         }
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        let child = command.spawn().with_context(|| format!("{} does not start", self.binary.display()))?;
-        self.child = Some(child);
+        self.child = Some(command.spawn().with_context(|| format!("{} does not start", self.binary.display()))?);
         self.stopped = false;
         Ok(())
     }
@@ -261,8 +260,7 @@ impl Node {
     /// Removes the data directory. The node must not be running.
     pub fn wipe(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs", self.id);
-        fs::remove_dir_all(&self.data_dir)?;
-        Ok(())
+        Ok(fs::remove_dir_all(&self.data_dir)?)
     }
 
     /// Returns the exit status if the process has exited on its own.
@@ -281,9 +279,7 @@ impl Node {
     /// Returns the last lines of [`Node::log_text`].
     #[must_use]
     pub fn log_tail(&self) -> String {
-        let text = self.log_text();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
+        last_lines(&self.log_text(), LOG_TAIL_LINES)
     }
 
     pub(super) fn has_port_conflict(&self) -> bool {
@@ -298,13 +294,7 @@ impl Node {
     /// Like `dump_log`, but shares identical entries with `others` to save memory.
     pub fn dump_log_deduplicated(&self, others: &[NodeLog]) -> Result<NodeLog> {
         ensure!(self.child.is_none(), "node {} runs", self.id);
-        let path = self.log.with_extension("dump");
-        let mut command = Command::new(&self.binary);
-        command.args(["debug", "log", "--data-dir"]).arg(&self.data_dir);
-        let output = command.stdin(Stdio::null()).stdout(File::create(&path)?).output()?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`debug log` of node {}: {}: {stderr}", self.id, output.status);
-        Ok(NodeLog::read_deduplicated(self.id, std::io::BufReader::new(File::open(&path)?), others)?)
+        dump_raft_log(&self.binary, self.id, &self.data_dir, &self.log.with_extension("dump"), others)
     }
 }
 
@@ -315,7 +305,23 @@ impl Drop for Node {
     }
 }
 
-fn send_signal(child: &Child, signal: Signal) -> Result<()> {
+/// Runs `leasehold debug log` on the data directory of a stopped node, saves the output to `path` and parses it.
+pub(crate) fn dump_raft_log(binary: &Path, id: u64, data: &Path, path: &Path, others: &[NodeLog]) -> Result<NodeLog> {
+    let mut command = Command::new(binary);
+    command.args(["debug", "log", "--data-dir"]).arg(data);
+    let output = command.stdin(Stdio::null()).stdout(File::create(path)?).output()?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "`debug log` of node {id}: {}: {stderr}", output.status);
+    Ok(NodeLog::read_deduplicated(id, std::io::BufReader::new(File::open(path)?), others)?)
+}
+
+#[must_use]
+pub fn last_lines(text: &str, count: usize) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(count)..].join("\n")
+}
+
+pub(crate) fn send_signal(child: &Child, signal: Signal) -> Result<()> {
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
     Ok(kill_process(pid, signal)?)
 }

@@ -1,6 +1,6 @@
 //! Allocates ports that stay available across node restarts.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::sync::{Mutex, PoisonError};
 
@@ -11,12 +11,11 @@ use rand::Rng;
 const PORT_RANGE: std::ops::Range<u16> = 12_000..32_000;
 const ATTEMPTS_MAX: usize = 1_000;
 
-static ALLOCATED_PORTS: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
+static ALLOCATED_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// Returns an unused loopback port that this process has not allocated before.
 pub fn free_port() -> Result<u16> {
     let mut allocated = ALLOCATED_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
-    let allocated = allocated.get_or_insert_default();
     for _ in 0..ATTEMPTS_MAX {
         let port = rand::rng().random_range(PORT_RANGE);
         if !allocated.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {

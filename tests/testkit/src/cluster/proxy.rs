@@ -47,13 +47,8 @@ impl Proxy {
         let disconnects = disconnect.clone();
         let accept_task = tokio::spawn(async move {
             while let Ok((downstream, _)) = listener.accept().await {
-                tokio::spawn(proxy_connection(
-                    downstream,
-                    target.clone(),
-                    round_trip,
-                    is_cut.clone(),
-                    disconnects.subscribe(),
-                ));
+                let disconnect = disconnects.subscribe();
+                tokio::spawn(proxy_connection(downstream, target.clone(), round_trip, is_cut.clone(), disconnect));
             }
         });
         Ok(Self { address, cut, disconnect, accept_task })

@@ -1,6 +1,5 @@
 //! Fetches node status and polls for conditions.
 
-use std::future::Future;
 use std::time::Duration;
 
 use anyhow::{Result, bail};

@@ -84,32 +84,28 @@ fn build_step(programs: &str) -> SliceStep {
     SliceStep::Cargo(split_args(&format!("build --locked --workspace {programs}")))
 }
 
+fn build_and_run(program: &'static str, args: Vec<String>) -> Vec<SliceStep> {
+    vec![build_step(&format!("--bin {program}")), SliceStep::Program(program, args)]
+}
+
 fn simulation_tier() -> LongTier {
     let slices = (1..=SEEDS).step_by(usize::try_from(SEEDS_PER_SLICE).unwrap_or(usize::MAX)).map(|first| {
         let run = format!("--seeds {SEEDS_PER_SLICE} --steps 10000 --seed {first}");
-        slice(
-            "simulation",
-            &format!("seed-{first}"),
-            vec![build_step("--bin sim"), SliceStep::Program("sim", split_args(&run))],
-        )
+        slice("simulation", &format!("seed-{first}"), build_and_run("sim", split_args(&run)))
     });
     // Long enough for the cluster to discard its records of old holds.
     let long = split_args("--seeds 4 --seed 6 --steps 75000 --clients 1 --once");
-    let long = slice("simulation", "long", vec![build_step("--bin sim"), SliceStep::Program("sim", long)]);
+    let long = slice("simulation", "long", build_and_run("sim", long));
     LongTier { name: "simulation", slices: slices.chain([long]).collect() }
 }
 
 fn seeded_bugs_tier() -> Result<LongTier> {
     let names: Vec<String> = load_patches()?.into_iter().map(|patch| patch.name).collect();
-    let slices = names
-        .chunks(PATCHES_PER_SLICE)
-        .map(|names| {
-            let run = format!("--trust-baseline --only {}", names.join(","));
-            let steps = vec![build_step("--bin seeded-bugs"), SliceStep::Program("seeded-bugs", split_args(&run))];
-            slice("seeded-bugs", &names[0], steps)
-        })
-        .collect();
-    Ok(LongTier { name: "seeded-bugs", slices })
+    let slices = names.chunks(PATCHES_PER_SLICE).map(|names| {
+        let run = format!("--trust-baseline --only {}", names.join(","));
+        slice("seeded-bugs", &names[0], build_and_run("seeded-bugs", split_args(&run)))
+    });
+    Ok(LongTier { name: "seeded-bugs", slices: slices.collect() })
 }
 
 /// Slices of the failpoint sweep, each with its name and its space-separated test name filters.
@@ -146,9 +142,7 @@ fn chaos_tier() -> LongTier {
 }
 
 fn model_check_tier() -> LongTier {
-    let search = |name: &str, args: Vec<String>| {
-        slice("model-check", name, vec![build_step("--bin model-check"), SliceStep::Program("model-check", args)])
-    };
+    let search = |name: &str, args| slice("model-check", name, build_and_run("model-check", args));
     let small = search("small", split_args("--small"));
     let large = all(ScenarioSize::Large).into_iter().map(|scenario| {
         let slice = search(&scenario.name.replace(' ', "-"), vec![scenario.name.to_owned()]);
@@ -164,24 +158,16 @@ fn instruction_counts_tier() -> LongTier {
 
 fn waiters_tier() -> LongTier {
     let run = "test --locked --workspace --test cluster -- --ignored ten_thousand_waiters";
-    LongTier {
-        name: "waiters",
-        slices: vec![slice("waiters", "ten-thousand", vec![SliceStep::Cargo(split_args(run))])],
-    }
+    let steps = vec![SliceStep::Cargo(split_args(run))];
+    LongTier { name: "waiters", slices: vec![slice("waiters", "ten-thousand", steps)] }
 }
 
 fn fuzz_tier() -> LongTier {
-    let slices = ["0", "1", "2", "3"]
-        .into_iter()
-        .map(|quarter| {
-            slice(
-                "fuzz",
-                quarter,
-                vec![SliceStep::Script("tests/fuzz/quick", split_args(&format!("{FUZZ_SECONDS} {quarter}/4")))],
-            )
-        })
-        .collect();
-    LongTier { name: "fuzz", slices }
+    let slices = ["0", "1", "2", "3"].map(|quarter| {
+        let args = split_args(&format!("{FUZZ_SECONDS} {quarter}/4"));
+        slice("fuzz", quarter, vec![SliceStep::Script("tests/fuzz/quick", args)])
+    });
+    LongTier { name: "fuzz", slices: slices.into() }
 }
 
 fn packages_tier() -> LongTier {

@@ -9,12 +9,13 @@ use tempfile::TempDir;
 
 use super::FailoverStages;
 use crate::chaos::locker::Locker;
+use crate::chaos::net::ChaosNetwork;
 use crate::chaos::node::{LaunchWrapper, NodeProcess, clear_dir};
 use crate::chaos::target::{ElectionTiming, NodeSpec, StartOptions, Target, agreed_leader_and_term};
+use crate::chaos::testbed::{NODES, node_specs};
 use crate::clock::Moment;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 
-const NODES: u64 = 3;
 /// How long recovery from a lost disk may take.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(100);
 /// A node counts as caught up when it lags by at most this many entries.
@@ -36,7 +37,7 @@ impl TargetCluster {
     /// Starts the nodes with `timing`, or with the target's default timing, and waits until all have joined.
     pub async fn start(target: Arc<dyn Target>, timing: Option<ElectionTiming>) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("leasehold-failover-").tempdir()?;
-        let specs = NodeSpec::on_loopback(dir.path(), NODES)?;
+        let specs = node_specs(dir.path(), &ChaosNetwork::loopback(), false, &[])?;
         let options = StartOptions { timing, ..StartOptions::default() };
         let node = |spec: &NodeSpec| NodeProcess::new(spec.clone(), options.clone(), LaunchWrapper::default());
         let nodes = specs.iter().map(node).collect();
@@ -76,10 +77,8 @@ impl TargetCluster {
     }
 
     async fn wait_for_agreement(&self) -> Result<(u64, u64)> {
-        eventually(CLUSTER_TIMEOUT, "all nodes take part", || {
-            agreed_leader_and_term(&*self.target, &self.specs, LAG_MAX)
-        })
-        .await
+        let agreement = || agreed_leader_and_term(&*self.target, &self.specs, LAG_MAX);
+        eventually(CLUSTER_TIMEOUT, "all nodes take part", agreement).await
     }
 
     fn node(&mut self, id: u64) -> Result<&mut NodeProcess> {

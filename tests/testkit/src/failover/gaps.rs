@@ -10,7 +10,6 @@ use super::load::FailoverLoad;
 use super::{FailoverStages, TargetCluster};
 use crate::chaos::locker::Locker;
 use crate::clock::Moment;
-use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 use crate::percentiles::Percentiles;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,34 +39,21 @@ impl FailoverReport {
     #[must_use]
     pub fn to_text(&self) -> String {
         let line = |label: &str, percentiles: &Percentiles| {
+            let [p50, p90, p99, max] = [50, 90, 99, 100].map(|percent| percentiles.percentile_ms(percent));
+            let count = percentiles.count();
             format!(
-                "  {label:34} p50 {:>7.1} ms   p90 {:>7.1} ms   p99 {:>7.1} ms   longest {:>7.1} ms   of {}\n",
-                percentiles.percentile_ms(50),
-                percentiles.percentile_ms(90),
-                percentiles.percentile_ms(99),
-                percentiles.percentile_ms(100),
-                percentiles.count()
+                "  {label:34} p50 {p50:>7.1} ms   p90 {p90:>7.1} ms   p99 {p99:>7.1} ms   longest {max:>7.1} ms   of {count}\n"
             )
         };
         let mut text = line("gap in service", &self.service_gaps) + &line("gap of a client", &self.client_gaps);
-        let percentiles_of = |duration_of: fn(&(FailoverStages, Duration)) -> Duration| {
-            Percentiles::new(self.stages.iter().map(duration_of).collect())
-        };
         if !self.stages.is_empty() {
-            text += &line("  until a follower campaigns", &percentiles_of(|(stages, _)| stages.until_campaign));
-            text += &line(
-                "  until it leads",
-                &percentiles_of(|(stages, _)| stages.until_elected.saturating_sub(stages.until_campaign)),
-            );
-            text += &line(
-                "  until the next grant",
-                &percentiles_of(|(stages, next)| next.saturating_sub(stages.until_elected)),
-            );
+            let [campaign, election, grant] = FailoverStages::percentiles(&self.stages);
+            text += &line("  until a follower campaigns", &campaign);
+            text += &line("  until it leads", &election);
+            text += &line("  until the next grant", &grant);
         }
-        text + &format!(
-            "  elections {} for {} ends; attempts that failed {}\n",
-            self.elections, self.rounds, self.failures
-        )
+        let Self { elections, rounds, failures, .. } = self;
+        text + &format!("  elections {elections} for {rounds} ends; attempts that failed {failures}\n")
     }
 
     #[must_use]
@@ -91,9 +77,7 @@ pub async fn measure<L: Locker>(
     let (mut service, mut client, mut stages) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
         let leader = cluster.wait_for_leader().await?;
-        let begin = Moment::now();
-        eventually(CLUSTER_TIMEOUT, "all clients are served", || async { load.all_served_after(begin).then_some(()) })
-            .await?;
+        load.wait_until_all_served("all clients are served").await?;
         load.take_grant_times();
         let at = Moment::now();
         match fault {
@@ -104,11 +88,7 @@ pub async fn measure<L: Locker>(
         // Wait twice, because the first grant may be the response to a request that was in flight when the leader
         // failed.
         for _ in 0..2 {
-            let from = Moment::now();
-            eventually(CLUSTER_TIMEOUT, "all clients are served again", || async {
-                load.all_served_after(from).then_some(())
-            })
-            .await?;
+            load.wait_until_all_served("all clients are served again").await?;
         }
         let grants = load.take_grant_times();
         match fault {
@@ -127,14 +107,8 @@ pub async fn measure<L: Locker>(
     let elections = cluster.term().await? - first_term;
     let failures = load.failures();
     load.finish().await;
-    Ok(FailoverReport {
-        service_gaps: Percentiles::new(service),
-        client_gaps: Percentiles::new(client),
-        stages,
-        elections,
-        rounds,
-        failures,
-    })
+    let service_gaps = Percentiles::new(service);
+    Ok(FailoverReport { service_gaps, client_gaps: Percentiles::new(client), stages, elections, rounds, failures })
 }
 
 /// Returns the longest gap between consecutive moments, and the moment at which it ended.

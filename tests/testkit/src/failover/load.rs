@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use super::TargetCluster;
 use crate::chaos::locker::Locker;
 use crate::clock::Moment;
+use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 
 /// Delay between a client's cycles, which leaves CPU time for the nodes.
 const THINK_TIME: Duration = Duration::from_millis(5);
@@ -22,6 +23,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 type GrantTimes = Arc<Mutex<Vec<Moment>>>;
 
 /// The running clients.
+#[derive(Default)]
 pub(super) struct FailoverLoad {
     clients: Vec<GrantTimes>,
     failures: Arc<AtomicU64>,
@@ -31,8 +33,7 @@ pub(super) struct FailoverLoad {
 
 impl FailoverLoad {
     pub(super) async fn start<L: Locker>(cluster: &TargetCluster, clients: usize) -> Result<Self> {
-        let mut load =
-            Self { clients: Vec::new(), failures: Arc::default(), stop: Arc::default(), tasks: JoinSet::new() };
+        let mut load = Self::default();
         for number in 0..clients {
             let grants = GrantTimes::default();
             let locker = cluster.connect_locker::<L>(number).await?;
@@ -42,9 +43,11 @@ impl FailoverLoad {
         Ok(load)
     }
 
-    /// Returns whether every client has received a grant after `moment`.
-    pub(super) fn all_served_after(&self, moment: Moment) -> bool {
-        self.clients.iter().all(|grants| grants.lock().last().is_some_and(|last| *last > moment))
+    /// Waits until every client has received a new grant. `condition` describes the wait in the timeout error.
+    pub(super) async fn wait_until_all_served(&self, condition: &str) -> Result<()> {
+        let started = Moment::now();
+        let is_served = |grants: &GrantTimes| grants.lock().last().is_some_and(|last| *last > started);
+        eventually(CLUSTER_TIMEOUT, condition, || async { self.clients.iter().all(is_served).then_some(()) }).await
     }
 
     /// Drains the recorded grant times and returns one list per client. Each client's latest time is retained for the

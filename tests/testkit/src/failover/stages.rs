@@ -35,35 +35,34 @@ impl FailoverStages {
             let since = Duration::from_micros(since);
             (since < FAILOVER_DURATION_MAX).then_some(since)
         };
-        let first_logged = |text: &str, word: &str| {
-            let lines = text.lines().filter(|line| line.contains(word)).filter_map(&after);
-            lines.min()
-        };
-        let until_campaign = logs
-            .iter()
-            .flat_map(|(_, text)| CAMPAIGN_MESSAGES.iter().filter_map(|word| first_logged(text, word)))
-            .min()?;
+        let is_campaign = |line: &&str| CAMPAIGN_MESSAGES.iter().any(|message| line.contains(message));
+        let lines = logs.iter().flat_map(|(_, text)| text.lines());
+        let until_campaign = lines.filter(is_campaign).filter_map(&after).min()?;
         let until_elected = logs.iter().filter_map(|(node, text)| {
             let leader_field = format!("leader={node}");
             let is_own_election =
                 |line: &&str| line.contains(LEADER_CHANGED_MESSAGE) && line.split(' ').any(|word| word == leader_field);
-            let lines = text.lines().filter(is_own_election).filter_map(&after);
-            lines.min()
+            text.lines().filter(is_own_election).filter_map(&after).min()
         });
         Some(Self { until_campaign, until_elected: until_elected.min()? })
     }
 
-    /// Returns percentiles of each stage's duration across several failovers.
+    /// Returns percentiles of each stage's duration across several failovers: until a node campaigns, from then until
+    /// it is elected, and from then until the next grant.
+    pub(super) fn percentiles(samples: &[(Self, Duration)]) -> [Percentiles; 3] {
+        let stage =
+            |duration: fn(&(Self, Duration)) -> Duration| Percentiles::new(samples.iter().map(duration).collect());
+        [
+            stage(|(stages, _)| stages.until_campaign),
+            stage(|(stages, _)| stages.until_elected.saturating_sub(stages.until_campaign)),
+            stage(|(stages, granted)| granted.saturating_sub(stages.until_elected)),
+        ]
+    }
+
     #[must_use]
     pub fn to_json(samples: &[(Self, Duration)]) -> serde_json::Value {
-        let percentiles = |duration_of: fn(&(Self, Duration)) -> Duration| {
-            Percentiles::new(samples.iter().map(duration_of).collect()).to_json()
-        };
-        json!({
-            "until_noticed": percentiles(|(stages, _)| stages.until_campaign),
-            "election": percentiles(|(stages, _)| stages.until_elected.saturating_sub(stages.until_campaign)),
-            "until_next_grant": percentiles(|(stages, granted)| granted.saturating_sub(stages.until_elected)),
-        })
+        let [campaign, election, grant] = Self::percentiles(samples).map(|stage| stage.to_json());
+        json!({ "until_noticed": campaign, "election": election, "until_next_grant": grant })
     }
 }
 

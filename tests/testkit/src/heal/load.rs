@@ -1,6 +1,5 @@
 //! Clients that acquire, renew and release uncontended locks, and measure the latency of each call.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -40,8 +39,8 @@ impl HealLoad {
         let mut load = Self { stats: Vec::new(), stop: Arc::default(), tasks: JoinSet::new() };
         for number in 0..clients {
             let stats = Arc::<Mutex<CallStats>>::default();
-            let worker = HealWorker { locker: cluster.connect_locker::<L>(number).await?, stats: Arc::clone(&stats) };
-            load.tasks.spawn(worker.run(number, Arc::clone(&load.stop)));
+            let locker = cluster.connect_locker::<L>(number).await?;
+            load.tasks.spawn(run_client(locker, number, Arc::clone(&stats), Arc::clone(&load.stop)));
             load.stats.push(stats);
         }
         Ok(load)
@@ -73,26 +72,18 @@ impl HealLoad {
     }
 }
 
-struct HealWorker<L> {
-    locker: L,
-    stats: Arc<Mutex<CallStats>>,
-}
-
-impl<L: Locker> HealWorker<L> {
-    async fn run(mut self, number: usize, stop: Arc<AtomicBool>) {
-        let mut cycle = 0_u64;
-        while !stop.load(Ordering::Relaxed) {
-            // Use a new name each time, so that a lock whose release failed cannot block the client.
-            cycle += 1;
-            let name = format!("worked-{number}-{cycle}");
-            let stats = Arc::clone(&self.stats);
-            if let Some(hold) = measure_call(&stats, self.locker.lock(&name, TTL, ACQUIRE_TIMEOUT, true)).await {
-                let alive = async { Ok(self.locker.renew(&hold).await?.then_some(())) };
-                measure_call(&stats, alive).await;
-                measure_call(&stats, async { Ok(Some(self.locker.unlock(hold).await?)) }).await;
-            }
-            tokio::time::sleep(THINK_TIME).await;
+async fn run_client<L: Locker>(mut locker: L, number: usize, stats: Arc<Mutex<CallStats>>, stop: Arc<AtomicBool>) {
+    let mut cycle = 0_u64;
+    while !stop.load(Ordering::Relaxed) {
+        // Use a new name each time, so that a lock whose release failed cannot block the client.
+        cycle += 1;
+        let name = format!("worked-{number}-{cycle}");
+        if let Some(hold) = measure_call(&stats, locker.lock(&name, TTL, ACQUIRE_TIMEOUT, true)).await {
+            let alive = async { Ok(locker.renew(&hold).await?.then_some(())) };
+            measure_call(&stats, alive).await;
+            measure_call(&stats, async { Ok(Some(locker.unlock(hold).await?)) }).await;
         }
+        tokio::time::sleep(THINK_TIME).await;
     }
 }
 

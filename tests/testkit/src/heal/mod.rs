@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::chaos::locker::Locker;
 use crate::clock::Moment;
 use crate::failover::TargetCluster;
-use load::HealLoad;
+use load::{CallStats, HealLoad};
 
 /// Leasehold's limit on locks per request. etcd allows more.
 const LOCKS_PER_REQUEST: usize = 64;
@@ -23,15 +23,13 @@ pub struct HealReport {
     locks: usize,
     preload_time: Duration,
     heal_time: Duration,
-    calls: u64,
-    failed: u64,
-    latency_max: Duration,
+    stats: CallStats,
 }
 
 impl HealReport {
     #[must_use]
     pub fn to_text(&self) -> String {
-        let Self { locks, preload_time: _, heal_time, calls, failed, latency_max } = self;
+        let Self { locks, preload_time: _, heal_time, stats: CallStats { calls, failed, latency_max } } = self;
         format!(
             "{locks} locks held: a loss is tolerated again {heal_time:.1?} after the emptied node was started; {failed} of {calls} calls \
              failed, the longest took {latency_max:.1?}"
@@ -43,7 +41,7 @@ impl HealReport {
         let ms = |duration: Duration| duration.as_secs_f64() * 1e3;
         json!({
             "locks": self.locks, "filled_ms": ms(self.preload_time), "healed_ms": ms(self.heal_time),
-            "calls": self.calls, "failed_calls": self.failed, "longest_call_ms": ms(self.latency_max),
+            "calls": self.stats.calls, "failed_calls": self.stats.failed, "longest_call_ms": ms(self.stats.latency_max),
         })
     }
 }
@@ -63,15 +61,7 @@ pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clien
     let started = Moment::now();
     cluster.rejoin(victim).await?;
     let heal_time = started.elapsed();
-    let stats = load.finish().await;
-    Ok(HealReport {
-        locks,
-        preload_time,
-        heal_time,
-        calls: stats.calls,
-        failed: stats.failed,
-        latency_max: stats.latency_max,
-    })
+    Ok(HealReport { locks, preload_time, heal_time, stats: load.finish().await })
 }
 
 /// Acquires locks that stay held for the whole measurement.

@@ -27,46 +27,33 @@ impl ChildOutput {
     }
 }
 
-/// Runs cargo with the features of the whole product, so that all tiers share one build of each dependency.
-pub(super) async fn run_cargo(
-    args: &[&str],
-    scratch: &ScratchWorkspace,
-    output_dir: &Path,
-    limit: Duration,
-) -> Result<ChildOutput> {
-    let mut command = Command::from(child::cargo_command());
-    command.args(&args[..1]).args(["-p", FEATURE_UNIFIER_PACKAGE]).args(&args[1..]);
-    run(command, scratch, output_dir, limit).await
-}
+impl ScratchWorkspace {
+    /// Runs cargo with the features of the whole product, so that all tiers share one build of each dependency.
+    pub(super) async fn run_cargo(&self, args: &[&str], log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
+        let mut command = Command::from(child::cargo_command());
+        command.args(&args[..1]).args(["-p", FEATURE_UNIFIER_PACKAGE]).args(&args[1..]);
+        self.run(command, log_dir, limit).await
+    }
 
-/// Runs the most recently built simulation binary directly. `cargo run` accepts only one package and would rebuild it.
-pub(super) async fn run_simulation(
-    args: &[&str],
-    scratch: &ScratchWorkspace,
-    output_dir: &Path,
-    limit: Duration,
-) -> Result<ChildOutput> {
-    let mut command = Command::new(scratch.target_dir().join("debug/sim"));
-    command.args(args);
-    run(command, scratch, output_dir, limit).await
-}
+    /// Runs the most recently built simulation binary directly. `cargo run` accepts only one package and would rebuild it.
+    pub(super) async fn run_simulation(&self, args: &[&str], log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
+        let mut command = Command::new(self.target_dir().join("debug/sim"));
+        command.args(args);
+        self.run(command, log_dir, limit).await
+    }
 
-/// Redirects the output to files in `output_dir`, because a test may print more than a pipe can buffer.
-async fn run(
-    mut command: Command,
-    scratch: &ScratchWorkspace,
-    output_dir: &Path,
-    limit: Duration,
-) -> Result<ChildOutput> {
-    let (stdout, stderr) = (output_dir.join("stdout"), output_dir.join("stderr"));
-    command
-        .current_dir(scratch.source_dir())
-        .env("CARGO_TARGET_DIR", scratch.target_dir())
-        .env("CARGO_INCREMENTAL", "1")
-        .env("CARGO_TERM_COLOR", "never")
-        .stdout(File::create(&stdout)?)
-        .stderr(File::create(&stderr)?);
-    let (status, elapsed) = run_with_timeout(&mut command, limit).await?;
-    let read = |path: &Path| std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    Ok(ChildOutput { status, elapsed, stdout: read(&stdout)?, stderr: read(&stderr)? })
+    /// Redirects the output to files in `log_dir`, because a test may print more than a pipe can buffer.
+    async fn run(&self, mut command: Command, log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
+        let (stdout, stderr) = (log_dir.join("stdout"), log_dir.join("stderr"));
+        command
+            .current_dir(self.source_dir())
+            .env("CARGO_TARGET_DIR", self.target_dir())
+            .env("CARGO_INCREMENTAL", "1")
+            .env("CARGO_TERM_COLOR", "never")
+            .stdout(File::create(&stdout)?)
+            .stderr(File::create(&stderr)?);
+        let (status, elapsed) = run_with_timeout(&mut command, limit).await?;
+        let read = |path: &Path| std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        Ok(ChildOutput { status, elapsed, stdout: read(&stdout)?, stderr: read(&stderr)? })
+    }
 }

@@ -88,15 +88,11 @@ impl Patch {
                 .with_context(|| format!("patch {} changes {original}", self.name))?;
             let patch = file.patch().as_text().context("sources are text")?;
             let lines: Vec<&str> = text.split_inclusive('\n').collect();
-            for (number, hunk) in patch.hunks().iter().enumerate() {
+            for (number, hunk) in (1..).zip(patch.hunks()) {
                 let before: Vec<&str> = hunk.lines().iter().filter_map(original_line).collect();
                 let matches = lines.windows(before.len()).filter(|window| *window == before).count();
-                ensure!(
-                    matches == 1,
-                    "patch {} does not apply: hunk {} fits {matches} places of {original}",
-                    self.name,
-                    number + 1
-                );
+                let name = &self.name;
+                ensure!(matches == 1, "patch {name} does not apply: hunk {number} fits {matches} places of {original}");
             }
             let patched = diffy::apply(&text, patch).with_context(|| format!("patch {} to {original}", self.name))?;
             ensure!(patched != text, "patch {} changes nothing in {original}", self.name);

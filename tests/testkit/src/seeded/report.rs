@@ -1,7 +1,5 @@
 //! Formats the results of testing seeded bugs as a table.
 
-use std::fmt::Write as _;
-
 use comfy_table::{ContentArrangement, Table, presets};
 
 use super::{Patch, PatchVerdict};
@@ -34,24 +32,12 @@ impl SeededBugReport {
     /// Formats the report for a terminal.
     #[must_use]
     pub fn to_table(&self) -> String {
-        let mut table = Table::new();
-        table.load_preset(presets::UTF8_HORIZONTAL_ONLY).set_content_arrangement(ContentArrangement::Dynamic);
-        table.set_header(COLUMN_HEADERS);
-        for (patch, verdict) in &self.rows {
-            table.add_row(row_cells(patch, verdict));
-        }
-        table.to_string()
+        terminal_table(COLUMN_HEADERS, self.rows.iter().map(row_cells))
     }
 
     #[must_use]
     pub fn to_markdown(&self) -> String {
-        let mut text = format!("| {} |\n|{}\n", COLUMN_HEADERS.join(" | "), " --- |".repeat(COLUMN_HEADERS.len()));
-        for (patch, verdict) in &self.rows {
-            let cells = row_cells(patch, verdict).map(|cell| cell.replace('|', "\\|"));
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(text, "| {} |", cells.join(" | "));
-        }
-        text
+        markdown_table(COLUMN_HEADERS, self.rows.iter().map(row_cells))
     }
 
     /// Returns a note for each patch whose `Caught-by` header turned out to be wrong.
@@ -60,7 +46,19 @@ impl SeededBugReport {
     }
 }
 
-fn row_cells(patch: &Patch, verdict: &PatchVerdict) -> [String; 5] {
+pub(super) fn terminal_table<const N: usize>(headers: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut table = Table::new();
+    table.load_preset(presets::UTF8_HORIZONTAL_ONLY).set_content_arrangement(ContentArrangement::Dynamic);
+    table.set_header(headers).add_rows(rows).to_string()
+}
+
+pub(super) fn markdown_table<const N: usize>(headers: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut text = format!("| {} |\n|{}\n", headers.join(" | "), " --- |".repeat(N));
+    text.extend(rows.map(|cells| format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|")).join(" | "))));
+    text
+}
+
+fn row_cells((patch, verdict): &(Patch, PatchVerdict)) -> [String; 5] {
     let (by, tests) = match &verdict.detection {
         Some(catch) => {
             (format!("{}: {}", catch.tier.name, catch.cause), format!("{:.1}", catch.test_time.as_secs_f64()))

@@ -1,13 +1,12 @@
 //! Reproduces seeded bugs in the simulation, using a known fault and seed.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use comfy_table::{ContentArrangement, Table, presets};
 
-use super::child::{ChildOutput, run_simulation};
+use super::child::ChildOutput;
+use super::report::{markdown_table, terminal_table};
 use super::{Patch, ScratchWorkspace, TestSelector, Tier, TierRunner};
 use crate::sim::SimFault;
 
@@ -89,7 +88,7 @@ impl TierRunner {
     ) -> Result<Option<(u64, String)>> {
         let args = [&["--once", "--steps", STEPS], args].concat();
         let limit = Tier::from_name("simulation")?.timeout;
-        let output = run_simulation(&args, scratch, self.output_dir(), limit).await?;
+        let output = scratch.run_simulation(&args, self.output_dir(), limit).await?;
         *elapsed += output.elapsed;
         if output.succeeded() { Ok(None) } else { parse_first_failure(&output).map(Some) }
     }
@@ -134,33 +133,20 @@ impl ReproductionReport {
     /// Formats the report for a terminal.
     #[must_use]
     pub fn to_table(&self) -> String {
-        let mut table = Table::new();
-        table.load_preset(presets::UTF8_HORIZONTAL_ONLY).set_content_arrangement(ContentArrangement::Dynamic);
-        table.set_header(COLUMN_HEADERS);
-        for row in &self.0 {
-            table.add_row(row_cells(row));
-        }
-        table.to_string()
+        terminal_table(COLUMN_HEADERS, self.0.iter().map(row_cells))
     }
 
     #[must_use]
     pub fn to_markdown(&self) -> String {
-        let mut text = format!("| {} |\n|{}\n", COLUMN_HEADERS.join(" | "), " --- |".repeat(COLUMN_HEADERS.len()));
-        for row in &self.0 {
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(text, "| {} |", row_cells(row).map(|cell| cell.replace('|', "\\|")).join(" | "));
-        }
-        text
+        markdown_table(COLUMN_HEADERS, self.0.iter().map(row_cells))
     }
 
     /// Returns a note for each bug that was found by a seed other than the one in its header.
     pub fn notes(&self) -> impl Iterator<Item = String> + '_ {
         self.0.iter().filter_map(|(name, reproducer, reproduction)| {
             let failure = reproduction.failure.as_ref().filter(|failure| failure.seed != reproducer.seed)?;
-            Some(format!(
-                "{name}: {} finds it in seed {} now, not in {}",
-                reproducer.fault, failure.seed, reproducer.seed
-            ))
+            let Reproducer { fault, seed } = reproducer;
+            Some(format!("{name}: {fault} finds it in seed {} now, not in {seed}", failure.seed))
         })
     }
 }
@@ -168,20 +154,12 @@ impl ReproductionReport {
 fn row_cells((name, reproducer, reproduction): &(String, Reproducer, Reproduction)) -> [String; 6] {
     let elapsed = format!("{:.0}", reproduction.elapsed.as_secs_f64());
     let fault = reproducer.fault.to_string();
-    match &reproduction.failure {
-        Some(FailingSeed { seed, violated_invariants, fails_without_fault }) => {
-            let fails_without_fault = if *fails_without_fault { "found too" } else { "not found" };
-            [
-                fault,
-                format!("`{name}`"),
-                seed.to_string(),
-                fails_without_fault.to_owned(),
-                violated_invariants.clone(),
-                elapsed,
-            ]
-        }
-        None => [fault, format!("`{name}`"), "NOT FOUND".to_owned(), String::new(), String::new(), elapsed],
-    }
+    let name = format!("`{name}`");
+    let Some(FailingSeed { seed, violated_invariants, fails_without_fault }) = &reproduction.failure else {
+        return [fault, name, "NOT FOUND".to_owned(), String::new(), String::new(), elapsed];
+    };
+    let without_fault = if *fails_without_fault { "found too" } else { "not found" };
+    [fault, name, seed.to_string(), without_fault.to_owned(), violated_invariants.clone(), elapsed]
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 
-use super::child::{ChildOutput, run_cargo, run_simulation};
+use super::child::ChildOutput;
 use super::{ExpectedCatch, Patch, ScratchWorkspace, TestSelector, Tier};
 use crate::clock::Moment;
+use crate::cluster::last_lines;
 
 /// A build that takes longer is considered hung.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -73,9 +74,8 @@ impl TierRunner {
             }
         }
         for tier in &self.tiers {
-            if let TierOutcome::Caught(cause) =
-                self.run_tier(scratch, tier, &TestSelector::default(), &mut test_time).await?
-            {
+            let outcome = self.run_tier(scratch, tier, &TestSelector::default(), &mut test_time).await?;
+            if let TierOutcome::Caught(cause) = outcome {
                 let detection = Some(Detection { tier, cause, test_time });
                 return Ok(PatchVerdict { detection, total_time: started.elapsed(), note });
             }
@@ -90,9 +90,8 @@ impl TierRunner {
         let mut durations = Vec::new();
         for tier in &self.tiers {
             let mut test_time = Duration::ZERO;
-            if let TierOutcome::Caught(cause) =
-                self.run_tier(scratch, tier, &TestSelector::default(), &mut test_time).await?
-            {
+            let outcome = self.run_tier(scratch, tier, &TestSelector::default(), &mut test_time).await?;
+            if let TierOutcome::Caught(cause) = outcome {
                 bail!("{} fails without any planted bug: {cause}\n{}", tier.name, self.stdout_tail());
             }
             durations.push((*tier, test_time));
@@ -108,7 +107,7 @@ impl TierRunner {
     /// Builds the tests of `tier` that `selector` selects.
     pub(super) async fn build(&self, scratch: &ScratchWorkspace, tier: &Tier, selector: &TestSelector) -> Result<()> {
         for args in tier.build_commands(selector) {
-            let built = run_cargo(&args, scratch, &self.output_dir, BUILD_TIMEOUT).await?;
+            let built = scratch.run_cargo(&args, &self.output_dir, BUILD_TIMEOUT).await?;
             if !built.succeeded() {
                 let lines: Vec<&str> = built.stderr.lines().collect();
                 let errors = lines.iter().position(|line| line.starts_with("error")).unwrap_or(0);
@@ -129,27 +128,22 @@ impl TierRunner {
         self.build(scratch, tier, selector).await?;
         let args = tier.run_args(selector);
         let output = if tier.has_tests() {
-            run_cargo(&args, scratch, &self.output_dir, tier.timeout).await?
+            scratch.run_cargo(&args, &self.output_dir, tier.timeout).await?
         } else {
-            run_simulation(&args, scratch, &self.output_dir, tier.timeout).await?
+            scratch.run_simulation(&args, &self.output_dir, tier.timeout).await?
         };
         *test_time += output.elapsed;
-        Ok(if output.succeeded() {
-            if tier.has_tests() && !selector.selects_all() && !any_test_passed(&output.stdout) {
-                TierOutcome::NoMatchingTest
-            } else {
-                TierOutcome::Passed
-            }
-        } else {
-            TierOutcome::Caught(describe_failure(&output, tier))
-        })
+        if !output.succeeded() {
+            return Ok(TierOutcome::Caught(describe_failure(&output, tier)));
+        }
+        let matched_nothing = tier.has_tests() && !selector.selects_all() && !any_test_passed(&output.stdout);
+        Ok(if matched_nothing { TierOutcome::NoMatchingTest } else { TierOutcome::Passed })
     }
 
     /// Returns the last lines of the most recent command's stdout.
     fn stdout_tail(&self) -> String {
         let text = std::fs::read_to_string(self.output_dir.join("stdout")).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join("\n")
+        last_lines(&text, ERROR_LINES_MAX)
     }
 }
 
@@ -164,13 +158,10 @@ fn any_test_passed(stdout: &str) -> bool {
 }
 
 fn describe_failure(output: &ChildOutput, tier: &Tier) -> String {
-    let failed: Vec<&str> =
-        output.stdout.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED")).collect();
+    let test_lines = || output.stdout.lines().filter_map(|line| line.strip_prefix("test "));
+    let failed: Vec<&str> = test_lines().filter_map(|line| line.strip_suffix(" ... FAILED")).collect();
     if output.status.is_none() {
-        let slow = output
-            .stdout
-            .lines()
-            .filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" has been running for over 60 seconds"));
+        let slow = test_lines().filter_map(|line| line.strip_suffix(" has been running for over 60 seconds"));
         let hung_tests: Vec<&str> = slow.take(TEST_NAMES_MAX).collect();
         return format!("hung for {} s: {}", tier.timeout.as_secs(), hung_tests.join(", "));
     }
@@ -182,12 +173,8 @@ fn describe_failure(output: &ChildOutput, tier: &Tier) -> String {
         let status = output.status.map(|status| status.to_string()).unwrap_or_default();
         return format!("ended with {status}: {last}");
     }
-    let more = if failed.len() > TEST_NAMES_MAX {
-        format!(" and {} more", failed.len() - TEST_NAMES_MAX)
-    } else {
-        String::new()
-    };
-    format!("{}{more}", failed[..failed.len().min(TEST_NAMES_MAX)].join(", "))
+    let (shown, more) = failed.split_at(failed.len().min(TEST_NAMES_MAX));
+    if more.is_empty() { shown.join(", ") } else { format!("{} and {} more", shown.join(", "), more.len()) }
 }
 
 #[cfg(test)]

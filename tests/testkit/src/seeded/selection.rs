@@ -12,15 +12,12 @@ const FAST_TIERS: [&str; 3] = ["state-machine", "reference", "consensus"];
 /// Selects `count` of the patches that are known to be caught quickly. The selection is deterministic for a given
 /// commit and covers all such patches over many commits.
 #[must_use]
-pub fn select_for_commit(patches: Vec<Patch>, count: usize, commit: &str) -> Vec<Patch> {
-    let mut quick: Vec<Patch> = patches
-        .into_iter()
-        .filter(|patch| patch.last_caught.is_some())
-        .filter(|patch| patch.caught_by.as_ref().is_some_and(|expected| FAST_TIERS.contains(&expected.tier.name)))
-        .collect();
-    quick.shuffle(&mut StdRng::seed_from_u64(fnv1a(commit)));
-    quick.truncate(count);
-    quick
+pub fn select_for_commit(mut patches: Vec<Patch>, count: usize, commit: &str) -> Vec<Patch> {
+    patches.retain(|patch| patch.last_caught.is_some());
+    patches.retain(|patch| patch.caught_by.as_ref().is_some_and(|expected| FAST_TIERS.contains(&expected.tier.name)));
+    patches.shuffle(&mut StdRng::seed_from_u64(fnv1a(commit)));
+    patches.truncate(count);
+    patches
 }
 
 /// Hashes `text` with FNV-1a, which is stable across builds.

@@ -121,17 +121,12 @@ impl Tier {
         match self.kind {
             TierKind::Tests { package, targets } => {
                 let filter = (!selector.filter.is_empty()).then_some(selector.filter.as_str());
-                ["test", "-p", package]
-                    .into_iter()
-                    .chain(selector.targets_or(targets))
-                    .chain(["--"])
-                    .chain(filter)
-                    .collect()
+                let targets = selector.targets_or(targets);
+                ["test", "-p", package].into_iter().chain(targets).chain(["--"]).chain(filter).collect()
             }
             TierKind::Simulation => {
-                let seeds =
-                    if selector.filter.is_empty() { [SEEDS, FIRST_SEED] } else { ["1", selector.filter.as_str()] };
-                let [count, first] = seeds;
+                let seed = selector.filter.as_str();
+                let [count, first] = if seed.is_empty() { [SEEDS, FIRST_SEED] } else { ["1", seed] };
                 vec!["--seeds", count, "--seed", first, "--steps", STEPS, "--once", "--stop-at-first"]
             }
         }

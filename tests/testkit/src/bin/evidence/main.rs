@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
-use leasehold_testkit::cluster::profile_dir;
+use leasehold_testkit::cluster::{last_lines, profile_dir};
 use leasehold_testkit::evidence::{
     LongTier, Slice, SliceResults, long_tiers, run_slice, slice_for_commit, source_fingerprint, summary_table,
 };
@@ -62,7 +62,7 @@ async fn main() -> Result<ExitCode> {
         let verdict = if outcome.passed { "passed" } else { "FAILED" };
         println!("{verdict} {} in {:.0} s", slice.name, outcome.seconds);
         if !outcome.passed {
-            println!("{}", log_tail(&log)?);
+            println!("{}", last_lines(&String::from_utf8_lossy(&std::fs::read(&log)?), LOG_TAIL_LINES));
             println!("all of its output: {}", log.display());
             println!("repeat with: tests/run evidence {}", slice.name);
             failed.push(slice.name.clone());
@@ -78,11 +78,7 @@ async fn main() -> Result<ExitCode> {
 }
 
 /// Returns the slices selected on the command line.
-fn selected_slices<'a>(
-    arguments: &EvidenceArgs,
-    long_tiers: &'a [LongTier],
-    workspace: &Path,
-) -> Result<Vec<&'a Slice>> {
+fn selected_slices<'a>(arguments: &EvidenceArgs, tiers: &'a [LongTier], workspace: &Path) -> Result<Vec<&'a Slice>> {
     if arguments.of_commit {
         let count = std::process::Command::new("git")
             .args(["rev-list", "--count", "HEAD"])
@@ -90,12 +86,12 @@ fn selected_slices<'a>(
             .output()
             .context("git does not start")?;
         ensure!(count.status.success(), "{}", String::from_utf8_lossy(&count.stderr));
-        return Ok(vec![slice_for_commit(long_tiers, String::from_utf8(count.stdout)?.trim().parse()?)]);
+        return Ok(vec![slice_for_commit(tiers, String::from_utf8(count.stdout)?.trim().parse()?)]);
     }
-    let all = || long_tiers.iter().flat_map(|tier| tier.slices.iter().map(move |slice| (tier, slice)));
+    let all = || tiers.iter().flat_map(|tier| tier.slices.iter().map(move |slice| (tier, slice)));
     for name in &arguments.names {
         if !all().any(|(tier, slice)| tier.name == name || slice.name == *name) {
-            let names = long_tiers.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
+            let names = tiers.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
             bail!("no part and no slice is named {name:?}; parts: {names}; slices: --list");
         }
     }
@@ -103,10 +99,4 @@ fn selected_slices<'a>(
         arguments.names.is_empty() || arguments.names.iter().any(|name| tier.name == name || slice.name == *name)
     };
     Ok(all().filter(|(tier, slice)| is_selected(tier, slice)).map(|(_, slice)| slice).collect())
-}
-
-fn log_tail(log: &Path) -> Result<String> {
-    let text = String::from_utf8_lossy(&std::fs::read(log)?).into_owned();
-    let lines: Vec<&str> = text.lines().collect();
-    Ok(lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n"))
 }

@@ -1,7 +1,9 @@
 //! Command-line arguments of `sim`.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use leasehold_state_machine::LEVEL_MAX;
 use leasehold_testkit::sim::{SimFault, SimOptions};
@@ -34,7 +36,7 @@ const STEPS_MAX: u64 = 3_000_000;
 const CLIENTS_MAX: u64 = 64;
 const CLOCK_PPM_MAX: u64 = 900_000;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Arguments {
     pub(super) seeds: u64,
     pub(super) steps: u64,
@@ -60,43 +62,28 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut arguments = Self {
             seeds: 1,
             steps: 10_000,
             first_seed: leasehold_testkit::clock::random_seed() % SEEDS_MAX,
             clients: 6,
             clock_ppm: SimOptions::CLOCK_PPM_DEFAULT,
-            lying_disks: false,
-            fixed_members: false,
-            level: None,
-            round_trip_ms: None,
-            websocket: false,
-            without_faults: BTreeSet::new(),
-            only_fault: None,
-            run_once: false,
-            stop_at_first: false,
-            require_coverage: false,
-            jobs: cores,
-            json: None,
-            trace: None,
-            is_child: false,
+            jobs: std::thread::available_parallelism().map_or(1, usize::from),
+            ..Self::default()
         };
         while let Some(arg) = args.next() {
             let mut value = || args.next().ok_or_else(|| format!("{arg}: a value is missing"));
             match arg.as_str() {
                 "--seeds" => arguments.seeds = parse_number(&arg, &value()?, SEEDS_MAX)?,
                 "--steps" => arguments.steps = parse_number(&arg, &value()?, STEPS_MAX)?,
-                "--seed" => arguments.first_seed = value()?.parse().map_err(|error| format!("--seed: {error}"))?,
+                "--seed" => arguments.first_seed = parse_value(&arg, &value()?)?,
                 "--clients" => arguments.clients = parse_number(&arg, &value()?, CLIENTS_MAX)? as u32,
                 "--clock-ppm" => arguments.clock_ppm = parse_number(&arg, &value()?, CLOCK_PPM_MAX)? as u32,
                 "--lying-disks" => arguments.lying_disks = true,
                 "--fixed-members" => arguments.fixed_members = true,
                 "--websocket" => arguments.websocket = true,
                 "--level" => arguments.level = Some(parse_number(&arg, &value()?, LEVEL_MAX.into())? as u32),
-                "--round-trip" => {
-                    arguments.round_trip_ms = Some(value()?.parse().map_err(|error| format!("--round-trip: {error}"))?);
-                }
+                "--round-trip" => arguments.round_trip_ms = Some(parse_value(&arg, &value()?)?),
                 // Obsolete flag that is accepted for compatibility and ignored.
                 "--emptied" => {}
                 "--jobs" => arguments.jobs = parse_number(&arg, &value()?, 1_024)? as usize,
@@ -104,9 +91,7 @@ impl Arguments {
                 "--trace" => arguments.trace = Some(value()?.into()),
                 "--require-coverage" => arguments.require_coverage = true,
                 "--without" => arguments.without_faults = parse_faults(&value()?)?,
-                "--only" => {
-                    arguments.only_fault = Some(value()?.parse().map_err(|problem| format!("--only: {problem}"))?)
-                }
+                "--only" => arguments.only_fault = Some(parse_value(&arg, &value()?)?),
                 "--once" => arguments.run_once = true,
                 "--stop-at-first" => arguments.stop_at_first = true,
                 "--one" => arguments.is_child = true,
@@ -121,15 +106,10 @@ impl Arguments {
 
     /// Returns the arguments for a child process that runs `seed`, excluding `--one`.
     pub(super) fn child_args(&self, seed: u64) -> Vec<String> {
-        let mut args: Vec<String> = Vec::new();
-        for (name, value) in [
-            ("--seed", seed),
-            ("--steps", self.steps),
-            ("--clients", self.clients.into()),
-            ("--clock-ppm", self.clock_ppm.into()),
-        ] {
-            args.extend([name.to_owned(), value.to_string()]);
-        }
+        let mut args = vec!["--seed".to_owned(), seed.to_string()];
+        args.extend(["--steps".to_owned(), self.steps.to_string()]);
+        args.extend(["--clients".to_owned(), self.clients.to_string()]);
+        args.extend(["--clock-ppm".to_owned(), self.clock_ppm.to_string()]);
         args.extend(self.lying_disks.then(|| "--lying-disks".to_owned()));
         args.extend(self.fixed_members.then(|| "--fixed-members".to_owned()));
         args.extend(self.websocket.then(|| "--websocket".to_owned()));
@@ -145,7 +125,11 @@ impl Arguments {
 }
 
 fn parse_faults(names: &str) -> Result<BTreeSet<SimFault>, String> {
-    names.split(',').map(|name| name.parse().map_err(|problem| format!("--without: {problem}"))).collect()
+    names.split(',').map(|name| parse_value("--without", name)).collect()
+}
+
+fn parse_value<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> {
+    text.parse().map_err(|error| format!("{name}: {error}"))
 }
 
 fn parse_number(name: &str, text: &str, max: u64) -> Result<u64, String> {

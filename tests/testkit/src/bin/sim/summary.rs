@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use leasehold_testkit::chaos::phase::Phase;
 use leasehold_testkit::sim::{AccessChangeKind, InjectedFault, MembershipChange, SimOutcome, WebSocketEvent};
+use serde_json::json;
 
 use super::arguments::Arguments;
 use super::runner::SeedResult;
@@ -13,6 +14,7 @@ use super::runner::SeedResult;
 /// Maximum number of failed seeds to print.
 const SHOWN_FAILURES_MAX: usize = 10;
 
+#[derive(Default)]
 pub(super) struct Summary {
     arguments: Arguments,
     seeds: u64,
@@ -36,22 +38,7 @@ fn role_name(injected: InjectedFault) -> String {
 
 impl Summary {
     pub(super) fn new(arguments: &Arguments) -> Self {
-        Self {
-            arguments: arguments.clone(),
-            seeds: 0,
-            failed_seeds: BTreeMap::new(),
-            fault_counts: BTreeMap::new(),
-            membership_changes: BTreeMap::new(),
-            access_changes: BTreeMap::new(),
-            websocket_events: BTreeMap::new(),
-            coverage_cells: BTreeMap::new(),
-            steps: 0,
-            calls: 0,
-            grants: 0,
-            entries: 0,
-            syncs: 0,
-            terms: 0,
-        }
+        Self { arguments: arguments.clone(), ..Self::default() }
     }
 
     pub(super) fn add(&mut self, seed: u64, result: SeedResult) {
@@ -137,14 +124,10 @@ impl Summary {
             elapsed.as_secs_f64(),
             self.seeds_per_minute(elapsed)
         );
+        let Self { calls, grants, entries, syncs, terms, .. } = self;
+        let faults: u64 = self.fault_counts.values().sum();
         println!(
-            "{} calls, {} grants, {} log entries, {} syncs, {} terms, {} faults",
-            self.calls,
-            self.grants,
-            self.entries,
-            self.syncs,
-            self.terms,
-            self.fault_counts.values().sum::<u64>()
+            "{calls} calls, {grants} grants, {entries} log entries, {syncs} syncs, {terms} terms, {faults} faults"
         );
         println!("changes of members: {:?}", self.membership_changes);
         println!("changes of callers: {:?}", self.access_changes);
@@ -168,22 +151,13 @@ impl Summary {
     }
 
     pub(super) fn to_json(&self, elapsed: Duration) -> Result<String> {
-        let fault_counts: Vec<_> = self
-            .fault_counts
-            .iter()
-            .map(|(injected, count)| serde_json::json!({ "hit": injected, "count": count }))
-            .collect();
-        let coverage_cells: Vec<_> = self
-            .coverage_cells
-            .iter()
-            .map(|((injected, phase), count)| serde_json::json!({ "hit": injected, "phase": phase, "count": count }))
-            .collect();
-        let failed_seeds: Vec<_> = self
-            .failed_seeds
-            .iter()
-            .map(|(seed, problems)| serde_json::json!({ "seed": seed, "problems": problems }))
-            .collect();
-        let summary = serde_json::json!({
+        let fault_counts: Vec<_> =
+            self.fault_counts.iter().map(|(hit, count)| json!({ "hit": hit, "count": count })).collect();
+        let cell_to_json = |(&(hit, phase), count)| json!({ "hit": hit, "phase": phase, "count": count });
+        let coverage_cells: Vec<_> = self.coverage_cells.iter().map(cell_to_json).collect();
+        let failed_seeds: Vec<_> =
+            self.failed_seeds.iter().map(|(seed, problems)| json!({ "seed": seed, "problems": problems })).collect();
+        let summary = json!({
             "first": self.arguments.first_seed, "seeds": self.seeds, "steps": self.arguments.steps, "twice": !self.arguments.run_once,
             "simulated_hours": self.simulated_hours(), "seconds": elapsed.as_secs_f64(), "seeds_per_minute": self.seeds_per_minute(elapsed),
             "calls": self.calls, "grants": self.grants, "entries": self.entries, "syncs": self.syncs, "terms": self.terms,

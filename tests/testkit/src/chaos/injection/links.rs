@@ -1,5 +1,6 @@
 //! Network faults.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -11,16 +12,16 @@ use super::super::net::{DnsServerMode, Host, PacketFault};
 use super::super::testbed::Testbed;
 
 /// Range of the packet loss rate.
-const LOSS_PER_MILLE: (u32, u32) = (20, 400);
+const LOSS_PER_MILLE: RangeInclusive<u32> = 20..=400;
 /// Range of the rate of packets that trigger a TCP reset. It is low because a connection carries thousands of packets.
-const RESETS_PER_MILLE: (u32, u32) = (5, 30);
+const RESETS_PER_MILLE: RangeInclusive<u32> = 5..=30;
 /// Range of the rate of packets that are diverted to a slow queue, where later packets overtake them.
-const REORDER_PER_MILLE: (u32, u32) = (30, 300);
-const REORDER_QUEUE_KBIT: (u32, u32) = (64, 256);
+const REORDER_PER_MILLE: RangeInclusive<u32> = 30..=300;
+const REORDER_QUEUE_KBIT: RangeInclusive<u32> = 64..=256;
 /// Range of the DNS response delay.
-const DNS_DELAY_MS: (u64, u64) = (150, 5_000);
+const DNS_DELAY_MS: RangeInclusive<u64> = 150..=5_000;
 /// Range of a slow link's bandwidth, in kbit/s.
-const SLOW_LINK_KBIT: (u32, u32) = (64, 512);
+const SLOW_LINK_KBIT: RangeInclusive<u32> = 64..=512;
 
 pub(super) fn inject(
     testbed: &mut Testbed,
@@ -52,26 +53,24 @@ pub(super) fn inject(
             network.add_packet_fault(&bidirectional(&cut), PacketFault::Drop)
         }
         ChaosFault::Loss => {
-            let per_mille = random.random_range(LOSS_PER_MILLE.0..=LOSS_PER_MILLE.1);
+            let per_mille = random.random_range(LOSS_PER_MILLE);
             notes.push(format!("{per_mille} of 1000 packets"));
             network.add_packet_fault(&bidirectional(&others), PacketFault::Loss(per_mille))
         }
         ChaosFault::Resets => {
-            let per_mille = random.random_range(RESETS_PER_MILLE.0..=RESETS_PER_MILLE.1);
+            let per_mille = random.random_range(RESETS_PER_MILLE);
             notes.push(format!("at {per_mille} of 1000 packets"));
             network.add_packet_fault(&bidirectional(&others), PacketFault::Reset(per_mille))
         }
         ChaosFault::Duplicates => network.add_packet_fault(&bidirectional(&others), PacketFault::Duplicate),
         ChaosFault::Reorder => {
-            let (per_mille, kbit) = (
-                random.random_range(REORDER_PER_MILLE.0..=REORDER_PER_MILLE.1),
-                random.random_range(REORDER_QUEUE_KBIT.0..=REORDER_QUEUE_KBIT.1),
-            );
+            let per_mille = random.random_range(REORDER_PER_MILLE);
+            let kbit = random.random_range(REORDER_QUEUE_KBIT);
             notes.push(format!("{per_mille} of 1000 packets are late, at {kbit} kbit/s"));
             network.reorder_packets(host, per_mille, kbit)
         }
         ChaosFault::SlowLink => {
-            let kbit = random.random_range(SLOW_LINK_KBIT.0..=SLOW_LINK_KBIT.1);
+            let kbit = random.random_range(SLOW_LINK_KBIT);
             notes.push(format!("{kbit} kbit/s"));
             network.limit_bandwidth(host, kbit)
         }
@@ -79,9 +78,7 @@ pub(super) fn inject(
             let behavior = match random.random_range(0..4) {
                 0 => DnsServerMode::ServFail,
                 1 => DnsServerMode::NoResponse,
-                _ => DnsServerMode::RespondAfter(Duration::from_millis(
-                    random.random_range(DNS_DELAY_MS.0..=DNS_DELAY_MS.1),
-                )),
+                _ => DnsServerMode::RespondAfter(Duration::from_millis(random.random_range(DNS_DELAY_MS))),
             };
             notes.push(format!("{behavior:?}"));
             network.set_dns_behavior(host, behavior);

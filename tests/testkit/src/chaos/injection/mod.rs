@@ -19,7 +19,7 @@ use super::cpu_contention::AdaptiveDeadline;
 use super::fault::{ChaosFault, FaultScope, VictimRole};
 use super::net::Host;
 use super::plan::FaultStep;
-use super::testbed::Testbed;
+use super::testbed::{NODES, Testbed};
 use crate::clock::Moment;
 use restarts::RollingRestart;
 use wipe::WipedNode;
@@ -94,6 +94,7 @@ pub struct OngoingFault {
 impl OngoingFault {
     pub async fn inject(testbed: &mut Testbed, step: &FaultStep, victim: Victim) -> Result<Self> {
         let from = Moment::now();
+        let timeout = Duration::from_millis(step.duration_ms + RECOVERY_TIMEOUT_MS);
         let mut active = Self {
             step: step.clone(),
             victim,
@@ -101,9 +102,7 @@ impl OngoingFault {
             notes: Vec::new(),
             violations: Vec::new(),
             state: FaultState::Stateless,
-            deadline: testbed
-                .contention_monitor
-                .deadline(Duration::from_millis(step.duration_ms + RECOVERY_TIMEOUT_MS)),
+            deadline: testbed.contention_monitor.deadline(timeout),
         };
         let mut random = StdRng::seed_from_u64(step.seed);
         active.apply(testbed, &mut random).await?;
@@ -127,9 +126,7 @@ impl OngoingFault {
     async fn apply_process_fault(&mut self, testbed: &mut Testbed, victim: Victim, random: &mut StdRng) -> Result<()> {
         self.state = match (self.step.fault, victim) {
             (ChaosFault::Kill, Victim::AllNodes) => {
-                for node in &mut testbed.nodes {
-                    node.kill()?;
-                }
+                testbed.nodes.iter_mut().try_for_each(|node| node.kill())?;
                 FaultState::Stateless
             }
             (ChaosFault::PowerCut, victim) => disks::cut_power(testbed, victim)?,
@@ -199,9 +196,8 @@ impl OngoingFault {
         match (state, self.victim) {
             (FaultState::Wiped(wiped), _) => wiped.heal(testbed, &mut self.notes, &mut self.violations).await?,
             (FaultState::RollingRestart(rolling), _) => {
-                rolling
-                    .heal(testbed, self.step.fault == ChaosFault::LevelRaise, &mut self.notes, &mut self.violations)
-                    .await?;
+                let raise_level = self.step.fault == ChaosFault::LevelRaise;
+                rolling.heal(testbed, raise_level, &mut self.notes, &mut self.violations).await?;
             }
             (FaultState::FileLimit(original_limit), Victim::Node(id)) => {
                 process::restore_file_limit(testbed, id, &original_limit)?
@@ -221,12 +217,7 @@ impl OngoingFault {
             (FaultScope::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
             (_, Victim::Node(id)) => process::revive_node(testbed, id, &mut self.notes),
             (_, Victim::Client(number)) => process::revive_client(testbed, number),
-            (_, Victim::AllNodes) => {
-                for id in 1..=testbed.nodes.len() as u64 {
-                    process::revive_node(testbed, id, &mut self.notes)?;
-                }
-                Ok(())
-            }
+            (_, Victim::AllNodes) => (1..=NODES).try_for_each(|id| process::revive_node(testbed, id, &mut self.notes)),
         }
     }
 }
@@ -248,27 +239,21 @@ pub fn choose_victim(testbed: &Testbed, step: &FaultStep, active_faults: &[Ongoi
     if has_conflict || (step.fault == ChaosFault::Wiped && !testbed.rejoining_nodes.is_empty()) {
         return None;
     }
-    let is_occupied = |victim: Victim| {
-        active_faults
-            .iter()
-            .any(|active| active.step.fault.scope() == FaultScope::Process && victims_overlap(active.victim, victim))
-    };
-    let is_available = |victim: Victim| scope != FaultScope::Process || !is_occupied(victim);
+    let process_faults = || active_faults.iter().filter(|active| active.step.fault.scope() == FaultScope::Process);
+    let is_occupied = |victim| process_faults().any(|active| victims_overlap(active.victim, victim));
+    let is_available = |victim: &Victim| scope != FaultScope::Process || !is_occupied(*victim);
     let leader = testbed.leader_monitor.leader();
     match step.role {
-        VictimRole::All => Some(Victim::AllNodes).filter(|victim| is_available(*victim)),
-        VictimRole::Leader => leader.map(Victim::Node).filter(|victim| is_available(*victim)),
+        VictimRole::All => Some(Victim::AllNodes).filter(is_available),
+        VictimRole::Leader => leader.map(Victim::Node).filter(is_available),
         VictimRole::Follower => {
             let leader = leader?;
             let followers = testbed.nodes.iter().filter(|node| node.spec.id != leader && node.is_running());
-            pick_random(
-                followers.map(|node| Victim::Node(node.spec.id)).filter(|victim| is_available(*victim)).collect(),
-                step.seed,
-            )
+            pick_random(followers.map(|node| Victim::Node(node.spec.id)).filter(is_available).collect(), step.seed)
         }
         VictimRole::Client => {
             let clients = testbed.clients.iter().map(|client| Victim::Client(client.number()));
-            pick_random(clients.filter(|victim| is_available(*victim)).collect(), step.seed)
+            pick_random(clients.filter(is_available).collect(), step.seed)
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Process faults.
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -24,8 +25,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of files that a node may open in addition to those already open.
 const SPARE_FILE_DESCRIPTORS: usize = 1;
 /// Range of the delay before a recovering node is killed again.
-const RECOVERY_KILL_DELAY_MS: (u64, u64) = (5, 400);
-const RECOVERY_KILL_COUNT: (u32, u32) = (1, 2);
+const RECOVERY_KILL_DELAY_MS: RangeInclusive<u64> = 5..=400;
+const RECOVERY_KILL_COUNT: RangeInclusive<u32> = 1..=2;
 
 pub(super) async fn inject_node(
     testbed: &mut Testbed,
@@ -38,12 +39,8 @@ pub(super) async fn inject_node(
         ChaosFault::KillInRecovery => {
             testbed.node(id).kill()?;
             testbed.start_node(id)?;
-            let next_kill_at =
-                Moment::now().plus_ms(random.random_range(RECOVERY_KILL_DELAY_MS.0..=RECOVERY_KILL_DELAY_MS.1));
-            return Ok(FaultState::Recovering {
-                next_kill_at,
-                kills_left: random.random_range(RECOVERY_KILL_COUNT.0..=RECOVERY_KILL_COUNT.1),
-            });
+            let next_kill_at = Moment::now().plus_ms(random.random_range(RECOVERY_KILL_DELAY_MS));
+            return Ok(FaultState::Recovering { next_kill_at, kills_left: random.random_range(RECOVERY_KILL_COUNT) });
         }
         ChaosFault::MonotonicOffset => {
             testbed.node(id).kill()?;
@@ -57,9 +54,8 @@ pub(super) async fn inject_node(
         }
         ChaosFault::FewDescriptors => return lower_file_limit(testbed, id),
         ChaosFault::ConnectionFlood => {
-            return Ok(FaultState::Flood {
-                _connections: open_idle_connections(&testbed.node(id).spec.client_address()).await,
-            });
+            let address = testbed.node(id).spec.client_address();
+            return Ok(FaultState::Flood { _connections: open_idle_connections(&address).await });
         }
         _ => {}
     }
@@ -126,20 +122,16 @@ fn lower_file_limit(testbed: &mut Testbed, id: u64) -> Result<FaultState> {
 }
 
 pub(super) fn restore_file_limit(testbed: &mut Testbed, id: u64, original_limit: &str) -> Result<()> {
-    match testbed.node(id).pid() {
-        Some(pid) => run(&["prlimit", "--pid", &pid.to_string(), &format!("--nofile={original_limit}:")]).map(drop),
-        None => Ok(()),
-    }
+    let Some(pid) = testbed.node(id).pid() else { return Ok(()) };
+    run(&["prlimit", "--pid", &pid.to_string(), &format!("--nofile={original_limit}:")]).map(drop)
 }
 
 async fn open_idle_connections(address: &str) -> Vec<TcpStream> {
     let mut streams = Vec::new();
     for _ in 0..FLOOD_CONNECTIONS {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => streams.push(stream),
-            // The node is not accepting any more connections.
-            _ => break,
-        }
+        // Stop once the node is not accepting any more connections.
+        let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await else { break };
+        streams.push(stream);
     }
     streams
 }

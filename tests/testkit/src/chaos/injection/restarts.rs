@@ -86,10 +86,8 @@ impl RollingRestart {
     ) -> Result<()> {
         violations.extend(self.unclean_exits);
         notes.push(format!("{} restarted", self.restarted));
-        for id in 1..=testbed.nodes.len() as u64 {
-            testbed.node(id).options.level_max = if raise_level { None } else { testbed.node(id).options.level_max };
-        }
         if raise_level {
+            testbed.nodes.iter_mut().for_each(|node| node.options.level_max = None);
             let (specs, deadline) = (testbed.node_specs(), testbed.contention_monitor.deadline(RAISE_LEVEL_TIMEOUT));
             let mut result = testbed.target.raise_level(&specs).await;
             while result.is_err() && !deadline.has_expired() {

@@ -53,23 +53,15 @@ impl WipedNode {
         self.tick(testbed).await;
         let is_cluster_healthy =
             testbed.nodes.iter().all(|node| node.is_running()) && testbed.leader_monitor.leader().is_some();
-        let node = testbed.node(self.node);
+        let id = self.node;
+        let node = testbed.node(id);
         match (self.has_joined, node.try_wait()?) {
             (true, _) => notes.push("it joined again".into()),
             (false, Some(status)) => {
-                violations.push(format!(
-                    "node {}: emptied: {}:\n{}",
-                    self.node,
-                    describe_exit(status),
-                    node.log_tail()?
-                ));
+                violations.push(format!("node {id}: emptied: {}:\n{}", describe_exit(status), node.log_tail()?));
             }
             (false, None) if is_cluster_healthy => {
-                violations.push(format!(
-                    "node {}: emptied: it has not joined in time:\n{}",
-                    self.node,
-                    node.log_tail()?
-                ));
+                violations.push(format!("node {id}: emptied: it has not joined in time:\n{}", node.log_tail()?));
             }
             (false, None) => notes.push("it has not joined yet, as others are down".into()),
         }

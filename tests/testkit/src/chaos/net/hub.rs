@@ -1,6 +1,5 @@
 //! The hub: the network namespace that the driver enters at startup.
 
-use std::convert::Infallible;
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -33,15 +32,9 @@ pub fn enter_hub(environment: &[(&str, String)]) -> Result<()> {
         return Ok(());
     }
     run(&["ip", "netns", "add", &hub_namespace()])?;
-    reexec_in_hub(environment).map(|_never| ())
-}
-
-fn reexec_in_hub(environment: &[(&str, String)]) -> Result<Infallible> {
     let mut command = Command::new("nsenter");
-    command
-        .arg(format!("--net=/run/netns/{}", hub_namespace()))
-        .arg(std::env::current_exe()?)
-        .args(std::env::args_os().skip(1));
+    command.arg(format!("--net=/run/netns/{}", hub_namespace()));
+    command.arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
     command.envs(environment.iter().map(|(name, value)| (name, value))).env(HUB_ENV_VAR, hub_namespace());
     let error = command.exec();
     remove_hub();

@@ -10,7 +10,7 @@ mod rules;
 pub use dns::{DnsServerMode, can_redirect_dns as names_are_possible, node_hostname};
 pub use hub::{enter_hub, remove_leftovers};
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::Result;
@@ -72,7 +72,7 @@ pub enum PacketFault {
 const HUB_ADDRESS: &str = "10.99.0.254";
 const REORDER_QUEUE_PACKETS_MAX: &str = "30";
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ChaosNetwork {
     /// Prefix of the namespace names, or `None` if all hosts use loopback.
     namespace_prefix: Option<String>,
@@ -86,13 +86,7 @@ impl ChaosNetwork {
     /// Creates a network in which all hosts use loopback. It does not support faults.
     #[must_use]
     pub fn loopback() -> Self {
-        Self {
-            namespace_prefix: None,
-            hosts: BTreeSet::new(),
-            rules: PacketRules::default(),
-            shaped_host: None,
-            dns: MockDnsServers::default(),
-        }
+        Self::default()
     }
 
     /// Creates one namespace per host. The process must be in the hub; see [`enter_hub`].
@@ -215,22 +209,16 @@ impl ChaosNetwork {
         }
         Ok(())
     }
-
-    fn remove_namespaces(&mut self) {
-        let names: BTreeMap<Host, String> =
-            self.hosts.iter().filter_map(|host| Some((*host, self.namespace(*host)?))).collect();
-        for name in names.values() {
-            // If this fails, the next run cleans up.
-            let _ = run(&["ip", "netns", "del", name]);
-        }
-        if self.namespace_prefix.is_some() {
-            hub::remove_hub();
-        }
-    }
 }
 
 impl Drop for ChaosNetwork {
     fn drop(&mut self) {
-        self.remove_namespaces();
+        for name in self.hosts.iter().filter_map(|host| self.namespace(*host)) {
+            // If this fails, the next run cleans up.
+            let _ = run(&["ip", "netns", "del", &name]);
+        }
+        if self.namespace_prefix.is_some() {
+            hub::remove_hub();
+        }
     }
 }

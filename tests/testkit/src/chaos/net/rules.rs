@@ -57,13 +57,10 @@ impl PacketRules {
             let _ = writeln!(output, "numgen random mod 1000 < {per_mille} meta priority set {REORDER_CLASS_ID}");
         }
         let mut table = String::from("table ip chaos {}\ndelete table ip chaos\ntable ip chaos {\n");
-        for (name, hook, rules) in [
-            ("in", "type filter hook input priority 0;", input),
-            ("out", "type filter hook output priority 0;", output),
-        ] {
+        for (name, hook, rules) in [("in", "input", input), ("out", "output", output)] {
             // Omit empty chains to avoid their per-packet overhead.
             if !rules.is_empty() {
-                let _ = writeln!(table, "chain {name} {{\n{hook}\n{rules}}}");
+                let _ = writeln!(table, "chain {name} {{\ntype filter hook {hook} priority 0;\n{rules}}}");
             }
         }
         table.push_str("}\n");

@@ -14,11 +14,12 @@ use super::coverage::{Coverage, CoverageCell};
 use super::cpu_contention::ContentionStats;
 use super::fault::{ChaosFault, VictimRole};
 use super::leadership::LeaderChange;
-use super::mutual_exclusion;
+use super::mutual_exclusion::ExclusionVerdict;
 use super::phase::Phase;
 use super::run::ReportInput;
+use super::to_millis;
 use super::verify::phases_hit_by;
-use crate::checker::Invariant;
+use crate::checker::Invariant::{self, C1, C2, C3, C4, C5, C6, C7, C8, C9, C10, C11, C12, C13, C14, C15, Linearizable};
 use crate::clock::Moment;
 use crate::history::{Record, Response};
 
@@ -59,7 +60,7 @@ pub struct RunReport {
     pub grant_gaps: Vec<ServiceGap>,
     pub grant_gap_summary: GapSummary,
     /// The result of the client-side mutual exclusion check. Only set for the compete workload.
-    pub exclusion: Option<mutual_exclusion::ExclusionVerdict>,
+    pub exclusion: Option<ExclusionVerdict>,
     /// Number of updates lost by resources that do not check fencing tokens (C10).
     pub unguarded_lost_updates: usize,
     pub cpu_contention: ContentionStats,
@@ -106,32 +107,10 @@ pub struct InvariantRow {
     pub violated: bool,
 }
 
-const INVARIANTS: [Invariant; 16] = [
-    Invariant::C1,
-    Invariant::C2,
-    Invariant::C3,
-    Invariant::C4,
-    Invariant::C5,
-    Invariant::C6,
-    Invariant::C7,
-    Invariant::C8,
-    Invariant::C9,
-    Invariant::C10,
-    Invariant::C11,
-    Invariant::C12,
-    Invariant::C13,
-    Invariant::C14,
-    Invariant::C15,
-    Invariant::Linearizable,
-];
+const INVARIANTS: [Invariant; 16] = [C1, C2, C3, C4, C5, C6, C7, C8, C9, C10, C11, C12, C13, C14, C15, Linearizable];
 
 impl RunReport {
-    pub(super) fn new(
-        data: &ReportInput<'_>,
-        capabilities: &Capabilities,
-        leaders: &[LeaderChange],
-        coverage: &Coverage,
-    ) -> Self {
+    pub(super) fn new(data: &ReportInput<'_>, capabilities: &Capabilities, leaders: &[LeaderChange]) -> Self {
         let records = &data.verdict.checker_input.history.records;
         let offset_ms = |moment: Moment| ms_since(moment, data.started);
         let calls = || records.iter().filter(|record| record.is_call());
@@ -147,7 +126,9 @@ impl RunReport {
             phases_hit: phases_hit_by(completed_fault, data.phases),
             notes: completed_fault.notes.clone(),
         });
-        let cells = Coverage::cells().map(|cell| (cell, coverage.hits(cell))).filter(|(_, hits)| *hits > 0);
+        let cells = Coverage::cells().map(|cell| (cell, data.coverage.hits(cell))).filter(|(_, hits)| *hits > 0);
+        let unsupported = capabilities.unsupported_faults().into_iter().map(|(fault, why)| (fault, why.to_owned()));
+        let stalls = data.plan_outcome.stalls.iter();
         let completed = || records.iter().filter(|record| has_definite_response(record));
         let grant_gaps =
             availability::find_gaps(records.iter().filter(|record| record.as_grant().is_some()), data.started);
@@ -165,11 +146,7 @@ impl RunReport {
             failed_calls: count_responses(|response| matches!(response, Response::Failed { .. })),
             faults: faults.collect(),
             skipped_steps: data.plan_outcome.skipped_steps.clone(),
-            unsupported_faults: capabilities
-                .unsupported_faults()
-                .into_iter()
-                .map(|(fault, why)| (fault, why.to_owned()))
-                .collect(),
+            unsupported_faults: unsupported.collect(),
             leaders: leaders.iter().map(|change| (offset_ms(change.observed_at), change.leader)).collect(),
             gaps: availability::find_gaps(completed(), data.started),
             grant_gap_summary: GapSummary::from_gaps(&grant_gaps),
@@ -177,20 +154,12 @@ impl RunReport {
             exclusion: data.verdict.exclusion.clone(),
             unguarded_lost_updates: data.verdict.unguarded_lost_updates,
             cpu_contention: data.cpu_contention,
-            stalls: data
-                .plan_outcome
-                .stalls
-                .iter()
-                .map(|(from, until)| ServiceGap::between(*from, *until, data.started))
-                .collect(),
+            stalls: stalls.map(|(from, until)| ServiceGap::between(*from, *until, data.started)).collect(),
             by_second: availability::stats_by_second(completed(), data.started),
             invariants: INVARIANTS.iter().map(|invariant| invariant_row(*invariant, data)).collect(),
             violations: collect_violations(data),
-            fresh_grants_ms: data
-                .verdict
-                .time_to_fresh_grants
-                .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX)),
-            converged_ms: data.verdict.time_to_converge.map(|time| time.as_millis().try_into().unwrap_or(u64::MAX)),
+            fresh_grants_ms: data.verdict.time_to_fresh_grants.map(to_millis),
+            converged_ms: data.verdict.time_to_converge.map(to_millis),
             coverage: cells.collect(),
         }
     }
@@ -227,7 +196,7 @@ impl RunReport {
 
 /// Returns the milliseconds from `started` to `moment`, or 0 if `moment` is earlier.
 fn ms_since(moment: Moment, started: Moment) -> u64 {
-    u64::try_from(moment.since(started).as_millis()).unwrap_or(u64::MAX)
+    to_millis(moment.since(started))
 }
 
 /// Returns whether the call completed and the cluster executed it.
