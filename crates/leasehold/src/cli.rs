@@ -6,15 +6,13 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 use leasehold_bench::BenchCommand;
 use leasehold_cli::args::{parse_duration, parse_nonzero_duration};
-use leasehold_client::{SessionId, TTL_DEFAULT};
+use leasehold_client::{LockMode, LockSpec, SessionId, TTL_DEFAULT, Wait};
 use leasehold_platform::settings;
 
+use crate::commands::cluster::{self, can_stop, health};
 use crate::commands::{
-    AccessLocksArgs, AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CAN_STOP_HELP, CanStopArgs,
-    CheckArgs, CompletionsArgs, ConvertArgs, DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs,
-    HEALTH_HELP, HealthArgs, HistoryArgs, KeepAliveArgs, LimitsGetArgs, LimitsSetArgs, LockArgs, LsArgs, ManArgs,
-    ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs, RenewArgs, RequireArgs, RevokeArgs, RotateArgs, SecretArgs,
-    SessionArgs, SessionLsArgs, SessionOpenArgs, SetValueArgs, StatusArgs, TransferLeaderArgs, WatchArgs,
+    access, acquire, backup, bundle, check, convert, debug, demo, elect, force_release, get, history, limits, lock, ls,
+    manual, observe, release, remove, renew, secret, session, set_value, transfer_leader, watch,
 };
 use crate::dev::DevArgs;
 use crate::reaper::{LaunchArgs, ReaperArgs};
@@ -51,7 +49,7 @@ pub(crate) enum CliCommand {
     #[command(alias = "start")]
     Serve(ServeArgs),
     /// Start a local cluster and show that a lock survives a leader failure
-    Demo(DemoArgs),
+    Demo(demo::DemoArgs),
     /// Inspect and manage the cluster
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -62,42 +60,42 @@ pub(crate) enum CliCommand {
     #[command(subcommand)]
     Access(AccessCommand),
     /// Acquire one or more locks; waits indefinitely unless --try or --wait is set
-    Acquire(AcquireArgs),
+    Acquire(acquire::AcquireArgs),
     /// Upgrade or downgrade a held lock without releasing it
-    Convert(ConvertArgs),
+    Convert(convert::ConvertArgs),
     /// Renew a lease or a session
-    Renew(RenewArgs),
+    Renew(renew::RenewArgs),
     /// Release locks by their fencing tokens
     #[command(alias = "unlock")]
-    Release(ReleaseArgs),
+    Release(release::ReleaseArgs),
     /// Forcibly release a lock that another client holds
-    ForceRelease(ForceReleaseArgs),
+    ForceRelease(force_release::ForceReleaseArgs),
     /// Show a lock's holders, its queue and its previous holder
-    Get(GetArgs),
+    Get(get::GetArgs),
     /// Show the recent holders of a lock, and the requests that gave up waiting for it
-    History(HistoryArgs),
+    History(history::HistoryArgs),
     /// List locks
     #[command(alias = "list")]
-    Ls(LsArgs),
+    Ls(ls::LsArgs),
     /// Check whether a fencing token is still current
-    Check(CheckArgs),
+    Check(check::CheckArgs),
     /// Update the value published with a held lock
-    SetValue(SetValueArgs),
+    SetValue(set_value::SetValueArgs),
     /// Stream lock and session events, one per line
-    Watch(WatchArgs),
+    Watch(watch::WatchArgs),
     /// Run a command while holding one or more locks
     #[command(after_help = CHILD_COMMAND_HELP)]
-    Lock(LockArgs),
+    Lock(lock::LockArgs),
     /// Wait to be elected leader, run a command, then resign
     #[command(after_help = CHILD_COMMAND_HELP)]
-    Elect(ElectArgs),
+    Elect(elect::ElectArgs),
     /// Print an election's current leader and every change of leader
-    Observe(ObserveArgs),
+    Observe(observe::ObserveArgs),
     /// Manage sessions: keep many locks alive with a single lease
     #[command(subcommand)]
     Session(SessionCommand),
     /// Generate a cluster secret for TLS, or print its CA certificate
-    Secret(SecretArgs),
+    Secret(secret::SecretArgs),
     /// Benchmark a cluster, or compare it with other systems
     #[command(subcommand)]
     Bench(BenchCommand),
@@ -105,12 +103,12 @@ pub(crate) enum CliCommand {
     #[command(subcommand)]
     Debug(DebugCommand),
     /// Print a shell completion script
-    Completions(CompletionsArgs),
+    Completions(manual::CompletionsArgs),
     /// Print the man pages, or write them to a directory
-    Man(ManArgs),
+    Man(manual::ManArgs),
     /// Alias for `cluster status`
     #[command(hide = true)]
-    Status(StatusArgs),
+    Status(cluster::StatusArgs),
     /// Internal: supervise the command that `lock` runs
     #[command(hide = true)]
     Reaper(ReaperArgs),
@@ -122,69 +120,69 @@ pub(crate) enum CliCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show the members, the leader and each member's applied index
-    Status(StatusArgs),
+    Status(cluster::StatusArgs),
     /// Check that all nodes are up and have caught up; the exit code is the result
-    #[command(after_help = HEALTH_HELP)]
-    Health(HealthArgs),
+    #[command(after_help = health::HELP)]
+    Health(health::HealthArgs),
     /// Check that a node can stop without a loss of quorum; the exit code is the result
-    #[command(after_help = CAN_STOP_HELP)]
-    CanStop(CanStopArgs),
+    #[command(after_help = can_stop::HELP)]
+    CanStop(can_stop::CanStopArgs),
     /// Raise the format level, once every member runs a build that supports it
-    RaiseLevel(RaiseLevelArgs),
+    RaiseLevel(cluster::RaiseLevelArgs),
     /// Transfer leadership to another node, for example before stopping the leader
-    TransferLeader(TransferLeaderArgs),
+    TransferLeader(transfer_leader::TransferLeaderArgs),
     /// Print a backup of the limits and members (not the locks), for recovery from a permanent loss of quorum
-    Backup(BackupArgs),
+    Backup(backup::BackupArgs),
     /// Remove a node permanently; not needed after a disk failure: just restart the node on a new disk
-    Remove(RemoveArgs),
+    Remove(remove::RemoveArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LimitsCommand {
     /// Show limits and current usage
-    Get(LimitsGetArgs),
+    Get(limits::LimitsGetArgs),
     /// Change the given limits; all others keep their values
-    Set(LimitsSetArgs),
+    Set(limits::LimitsSetArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
     /// Create an access token and print it
-    Grant(GrantArgs),
+    Grant(access::GrantArgs),
     /// List the principals that have a token or a configured password
     #[command(alias = "list")]
-    Ls(AccessLsArgs),
+    Ls(access::AccessLsArgs),
     /// List the locks that a principal holds, for example before you revoke it
-    Locks(AccessLocksArgs),
+    Locks(access::AccessLocksArgs),
     /// Revoke all tokens of a principal
-    Revoke(RevokeArgs),
+    Revoke(access::RevokeArgs),
     /// Issue a new token for a principal; the previous one stays valid until --finish
-    Rotate(RotateArgs),
+    Rotate(access::RotateArgs),
     /// Require an access token, or allow anonymous clients again
-    Require(RequireArgs),
+    Require(access::RequireArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionCommand {
     /// Open a session and print its id; it expires unless renewed with `keep-alive` or `renew`
-    Open(SessionOpenArgs),
+    Open(session::SessionOpenArgs),
     /// Keep a session alive until it is lost or this process exits; with --once, renew it once
-    KeepAlive(KeepAliveArgs),
+    KeepAlive(session::KeepAliveArgs),
     /// Close a session, releasing its locks and cancelling its queued requests
-    Close(SessionArgs),
+    Close(session::SessionArgs),
     /// List open sessions
-    Ls(SessionLsArgs),
+    Ls(session::SessionLsArgs),
     /// Show a session and its locks
-    Get(SessionArgs),
+    Get(session::SessionArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugCommand {
     /// Create a support bundle with versions, settings, status, metrics and logs, but no secrets
-    #[command(after_help = BUNDLE_HELP)]
-    Bundle(Box<BundleArgs>),
+    #[command(after_help = bundle::HELP)]
+    Bundle(Box<bundle::BundleArgs>),
     /// Print a stopped node's log: entries, outcomes, state hash
-    Log(DebugLogArgs),
+    Log(debug::DebugLogArgs),
 }
 
 /// How long to wait for a lock.
@@ -246,8 +244,7 @@ pub(crate) struct LockRequestArgs {
 }
 
 impl WaitArgs {
-    pub(crate) fn wait(&self) -> leasehold_client::Wait {
-        use leasehold_client::Wait;
+    pub(crate) fn wait(&self) -> Wait {
         match (self.try_once, self.wait) {
             (true, _) | (false, Some(Duration::ZERO)) => Wait::Try,
             (false, Some(timeout)) => Wait::For(timeout),
@@ -262,8 +259,7 @@ impl LockRequestArgs {
     }
 
     /// Returns a `LockSpec` for each name, all in the mode selected by the flags.
-    pub(crate) fn lock_specs(&self, names: &[String]) -> Vec<leasehold_client::LockSpec> {
-        use leasehold_client::{LockMode, LockSpec};
+    pub(crate) fn lock_specs(&self, names: &[String]) -> Vec<LockSpec> {
         let mode = match (self.shared, self.permits, self.limit) {
             (true, ..) => LockMode::Shared,
             (false, Some(permits), Some(limit)) => LockMode::Permits { permits, limit },
@@ -280,7 +276,6 @@ pub(crate) fn parse_session_id(text: &str) -> Result<SessionId, leasehold_client
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
-    use leasehold_client::{LockMode, TTL_DEFAULT};
 
     use super::*;
 

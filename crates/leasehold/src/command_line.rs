@@ -48,6 +48,9 @@ const VARIABLE_PREFIX: &str = "LEASEHOLD_";
 /// scripts in `deploy`.
 const VARIABLES_WITHOUT_FLAG: [&str; 6] = ["LOG", "LOCK", "LEASE", "TOKEN", "TOKENS", "BIN"];
 
+/// Returns the value of an environment variable.
+type Lookup<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+
 /// The parsed subcommand, and any warnings from parsing.
 #[derive(Debug)]
 pub(crate) struct CommandLine {
@@ -169,7 +172,7 @@ fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
     kept
 }
 
-fn parse_from(line: Vec<OsString>, lookup: &dyn Fn(&str) -> Option<OsString>) -> Result<CommandLine, CommandLineError> {
+fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, CommandLineError> {
     let line = without_empty_namespace(line);
     let mut variables = Vec::new();
     let mut command = apply_env_defaults(Cli::command(), lookup, &mut variables);
@@ -194,11 +197,7 @@ fn parse_from(line: Vec<OsString>, lookup: &dyn Fn(&str) -> Option<OsString>) ->
 }
 
 /// Sets each flag's default to the value of its environment variable, and collects the variables that are set.
-fn apply_env_defaults(
-    command: Command,
-    lookup: &dyn Fn(&str) -> Option<OsString>,
-    variables: &mut Vec<EnvVariable>,
-) -> Command {
+fn apply_env_defaults(command: Command, lookup: Lookup<'_>, variables: &mut Vec<EnvVariable>) -> Command {
     let command = command.mut_args(|flag| {
         let Some(name) = flag.get_env().and_then(OsStr::to_str).map(str::to_owned) else { return flag };
         let id = flag.get_id().to_string();
@@ -221,12 +220,7 @@ fn apply_env_defaults(
     command.mut_subcommands(|subcommand| apply_env_defaults(subcommand, lookup, variables))
 }
 
-fn parse_variable(
-    flag: &Arg,
-    name: &str,
-    raw: &OsString,
-    lookup: &dyn Fn(&str) -> Option<OsString>,
-) -> Result<Option<CleanedValue>, String> {
+fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) -> Result<Option<CleanedValue>, String> {
     let cleaned = match raw.to_str() {
         // Paths need not be UTF-8.
         None => Some(CleanedValue { text: raw.clone(), removed: None }),
@@ -273,15 +267,11 @@ fn collect_setting_sources(
     {
         (command, matches) = (subcommand, inner);
     }
-    let explicit_flags: BTreeSet<String> = matches
-        .ids()
-        .map(ToString::to_string)
-        .filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine))
-        .collect();
+    let is_explicit = |id: &String| matches.value_source(id) == Some(ValueSource::CommandLine);
+    let explicit_flags: BTreeSet<String> = matches.ids().map(ToString::to_string).filter(is_explicit).collect();
     let (mut sources, mut warnings) = (SettingSources::default(), Vec::new());
-    for flag in
-        command.get_arguments().map(|flag| flag.get_id().as_str()).filter(|flag| !explicit_flags.contains(*flag))
-    {
+    let flags = command.get_arguments().map(|flag| flag.get_id().as_str());
+    for flag in flags.filter(|flag| !explicit_flags.contains(*flag)) {
         let Some(variable) = variables.iter().find(|variable| variable.flag == flag) else { continue };
         match &variable.value {
             Err(problem) => {
@@ -308,10 +298,8 @@ fn collect_setting_sources(
     if explicit_flags.contains("names") {
         let names: Vec<&str> = matches.get_raw("names").into_iter().flatten().filter_map(OsStr::to_str).collect();
         warnings.extend(names.iter().copied().filter_map(lock_name_warning));
-        let ttl = names
-            .iter()
-            .skip(1)
-            .find(|name| name.starts_with(|c: char| c.is_ascii_digit()) && parse_duration(name).is_ok());
+        let is_duration = |name: &str| name.starts_with(|c: char| c.is_ascii_digit()) && parse_duration(name).is_ok();
+        let ttl = names.iter().skip(1).find(|name| is_duration(name));
         warnings
             .extend(ttl.map(|ttl| format!("{ttl} is treated as another lock name: to set the TTL, use --ttl {ttl}")));
     }

@@ -70,7 +70,7 @@ impl Settings {
     pub(crate) fn load(mut args: ServeArgs) -> Result<Self, ConfigError> {
         let path = args.config.clone();
         let text = path.as_deref().map(read_file).transpose()?.unwrap_or_default();
-        let field = path.iter().map(|path| format!("config file {}", display_path(path))).next().unwrap_or_default();
+        let field = path.as_ref().map_or(String::new(), |path| format!("config file {}", display_path(path)));
         let file = parse_file(&text, &field)?;
         let sources = std::mem::take(&mut args.given);
         let is_empty = text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
@@ -168,13 +168,8 @@ impl Settings {
         let ports = [&listen, &peer_listen, &http_listen].into_iter().chain(&redis_listen).chain(dapr_addresses);
         let ports: Vec<&String> = ports.collect();
         let allows_plaintext = args.encryption.insecure.or(file_encryption.insecure).unwrap_or_default();
-        let security = args.encryption.resolve(
-            file_encryption,
-            &data_dir,
-            &ports,
-            file.redis.advertise.as_deref(),
-            &mut warnings,
-        )?;
+        let redis_address = file.redis.advertise.as_deref();
+        let security = args.encryption.resolve(file_encryption, &data_dir, &ports, redis_address, &mut warnings)?;
         let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &ports);
         let node = NodeOptions {
             node_id,

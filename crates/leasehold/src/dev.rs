@@ -3,10 +3,9 @@
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure, report};
+use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
 use leasehold_cli::signals::Signals;
 use leasehold_consensus::Readiness;
@@ -47,11 +46,7 @@ pub(crate) struct DevArgs {
 }
 
 /// Runs the node until it receives a termination signal, then deletes its data.
-pub(crate) async fn run(args: DevArgs) -> ExitCode {
-    report(dev(args).await)
-}
-
-async fn dev(args: DevArgs) -> Result<Exit, Failure> {
+pub(crate) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     let temp_dir = tempfile::Builder::new()
         .prefix("leasehold-dev-")
         .tempdir()
@@ -108,12 +103,8 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
 }
 
 /// Binds the requested port. If none was requested, binds the default address, falling back to any free port.
-async fn bind_with_fallback(
-    field: &str,
-    default_address: &str,
-    requested_port: Option<u16>,
-) -> Result<TcpListener, Failure> {
-    if let Some(port) = requested_port {
+async fn bind_with_fallback(field: &str, default_address: &str, port: Option<u16>) -> Result<TcpListener, Failure> {
+    if let Some(port) = port {
         return bind(field, &format!("127.0.0.1:{port}")).await;
     }
     match bind(field, default_address).await {
@@ -125,10 +116,8 @@ async fn bind_with_fallback(
 fn banner(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], password: &str) -> String {
     let [client, http, redis] = addresses;
     let defaults = [LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT, REDIS_LISTEN_DEV_DEFAULT].into_iter().zip(addresses);
-    let moved: Vec<_> = defaults
-        .filter(|(default, actual)| actual.to_string() != *default)
-        .map(|(default_address, _)| default_address)
-        .collect();
+    let moved = defaults.filter(|(default, actual)| actual.to_string() != *default);
+    let moved: Vec<_> = moved.map(|(default, _)| default).collect();
     let (mut warning, mut export) = (String::new(), String::new());
     if !moved.is_empty() {
         export = format!("  export LEASEHOLD_ENDPOINTS={client} LEASEHOLD_HTTP={http}\n");

@@ -101,9 +101,9 @@ fn run(subcommand: CliCommand) -> ExitCode {
 }
 
 async fn run_async(subcommand: CliCommand) -> ExitCode {
-    match subcommand {
+    exit::report(match subcommand {
         CliCommand::Serve(args) => Box::pin(serve::run(args)).await,
         CliCommand::Dev(args) => Box::pin(dev::run(args)).await,
-        subcommand => exit::report(Box::pin(commands::run(subcommand)).await),
-    }
+        subcommand => Box::pin(commands::run(subcommand)).await,
+    })
 }

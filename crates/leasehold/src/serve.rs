@@ -2,20 +2,18 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use leasehold_cli::exit::{Exit, Failure, report};
+use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
 use leasehold_cli::signals::Signals;
 use leasehold_consensus::{Node, StartError, StopReason, check_restore, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError};
-use leasehold_platform::descriptors;
-use leasehold_platform::names;
 use leasehold_platform::net::Listener;
 use leasehold_platform::tls::Protocol;
+use leasehold_platform::{descriptors, names};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -49,11 +47,7 @@ const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturatin
 /// | 64 | a setting is invalid, or an address or directory cannot be used |
 /// | 65 | the cluster has another data directory on record for this node id, or its format level is unsupported |
 /// | 70 | the node failed, took more than 16 s to stop, or the listen address is not available yet |
-pub(crate) async fn run(args: ServeArgs) -> ExitCode {
-    report(serve(args).await)
-}
-
-async fn serve(args: ServeArgs) -> Result<Exit, Failure> {
+pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     let is_check = args.check;
     if args.end_with_parent {
         // The node can run without a parent-death signal, so ignore a failure.
@@ -67,11 +61,9 @@ async fn serve(args: ServeArgs) -> Result<Exit, Failure> {
             return Err(Failure::usage(reason));
         }
         let warnings = check_restore(&settings.node).await.map_err(|error| start_failure(&error))?;
-        settings
-            .warnings
-            .iter()
-            .chain(&warnings)
-            .for_each(|warning| output::print_notice(&format!("leasehold: {warning}")));
+        for warning in settings.warnings.iter().chain(&warnings) {
+            output::print_notice(&format!("leasehold: {warning}"));
+        }
         output::print_data(&settings.summary());
         return Ok(Exit::Ok);
     }
@@ -140,11 +132,7 @@ pub(crate) struct RunningNode {
 
 impl RunningNode {
     /// Starts the node and its frontend on the given listeners.
-    pub(crate) async fn start(
-        settings: Settings,
-        listeners: Listeners,
-        shutdown_signals: Signals,
-    ) -> Result<Self, Failure> {
+    pub(crate) async fn start(settings: Settings, listeners: Listeners, signals: Signals) -> Result<Self, Failure> {
         let Settings { mut node, mut frontend, .. } = settings;
         let redis = listeners.redis.as_ref().map(local_address).transpose()?;
         if let Some(redis) = redis {
@@ -183,7 +171,7 @@ impl RunningNode {
         let stop = CancellationToken::new();
         let started = Arc::new(OnceLock::new());
         let notifier = Arc::new(SystemdNotifier::from_env());
-        spawn_shutdown_handler(shutdown_signals, Arc::clone(&started), &stop, Arc::clone(&notifier));
+        spawn_shutdown_handler(signals, Arc::clone(&started), &stop, Arc::clone(&notifier));
         let node = Node::start(node, peer_port, frontend.observer()).await.map_err(|error| start_failure(&error))?;
         // Cannot fail: the cell is set nowhere else.
         let _first = started.set(node.clone());

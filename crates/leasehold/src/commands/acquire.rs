@@ -46,8 +46,8 @@ pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
     if let Some(delay) = take.lock_delay {
         request = request.lock_delay(delay);
     }
-    let (locks, owner, is_quiet) = (take.lock_specs(&names), take.who.owner.clone(), take.wait.quiet);
-    let owner = owner.as_deref().unwrap_or(&client.options().owner);
+    let (locks, is_quiet) = (take.lock_specs(&names), take.wait.quiet);
+    let owner = take.who.owner.as_deref().unwrap_or(&client.options().owner);
     let reporter = WaitReporter { client: &client, locks: &locks, owner, is_quiet };
     let acquiring = async {
         let wait = take.wait.wait();

@@ -9,8 +9,8 @@ use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson};
 use serde::Serialize;
 
 use super::lock_format::{grant_json, held_text, lock_mode_text};
-use super::to_millis;
 use super::wait_reporter::WaitReporter;
+use super::{print_result, to_millis};
 
 /// The JSON output. All fields except `cycle_more` are always present.
 #[derive(Debug, Default, Serialize)]
@@ -91,26 +91,20 @@ pub(super) fn to_held_info(lock: LockInfo) -> HeldInfo {
 
 fn print_acquired(acquired: &Acquired, format: Format) -> Result<(), Failure> {
     let Acquired { token, lease, ttl, grants, .. } = acquired;
-    match format {
-        Format::Json => {
-            output::print_json(&AcquisitionJson {
-                acquired: true,
-                token: (grants.len() == 1).then(|| token.to_string()),
-                lease: Some(lease.as_str()),
-                ttl_ms: Some(to_millis(*ttl)),
-                grants: grants.iter().map(grant_json).collect(),
-                ..AcquisitionJson::default()
-            })?;
-        }
-        Format::Table => {
-            let row = |grant: &GrantInfo| {
-                let mode = lock_mode_text(grant.mode);
-                [grant.name.clone(), mode, grant.token.to_string(), lease.to_string(), output::format_duration(*ttl)]
-            };
-            output::print_table(["LOCK", "MODE", "TOKEN", "LEASE", "TTL"], grants.iter().map(row));
-        }
-    }
-    Ok(())
+    let json = AcquisitionJson {
+        acquired: true,
+        token: (grants.len() == 1).then(|| token.to_string()),
+        lease: Some(lease.as_str()),
+        ttl_ms: Some(to_millis(*ttl)),
+        grants: grants.iter().map(grant_json).collect(),
+        ..AcquisitionJson::default()
+    };
+    let row = |grant: &GrantInfo| {
+        let mode = lock_mode_text(grant.mode);
+        [grant.name.clone(), mode, grant.token.to_string(), lease.to_string(), output::format_duration(*ttl)]
+    };
+    let header = ["LOCK", "MODE", "TOKEN", "LEASE", "TTL"];
+    print_result(format, &json, || output::print_table(header, grants.iter().map(row)))
 }
 
 fn print_held(reason: &'static str, held: &HeldInfo, is_quiet: bool, format: Format) -> Result<(), Failure> {

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use leasehold_cli::args::ConnectionArgs;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::{connectivity, output};
+use leasehold_cli::output;
 use leasehold_consensus::debug::{DumpError, backup_from_data_dir};
+
+use super::diagnose;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
@@ -22,10 +24,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<Exit, Failure> {
         Some(data_dir) => backup_text_from_data_dir(data_dir)?,
         None => {
             let options = args.reach.options();
-            match leasehold_client::cluster_backup(&options).await {
-                Ok(text) => text,
-                Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-            }
+            diagnose(&options, leasehold_client::cluster_backup(&options).await).await?
         }
     };
     output::print_bytes(text.as_bytes());

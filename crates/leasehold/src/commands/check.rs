@@ -3,12 +3,13 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms, print_notice, printable};
+use leasehold_cli::output::{self, format_duration_ms, print_notice, printable};
 use leasehold_client::Token;
 use leasehold_json::{LossJson, mode_name};
 use serde::Serialize;
 
 use super::lock_format::loss_text;
+use super::print_result;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArgs {
@@ -38,29 +39,16 @@ pub(super) async fn run(args: CheckArgs) -> Result<Exit, Failure> {
     let mode = response.current.then(|| mode_name(response.mode()));
     if !response.current {
         let loss_suffix = response.loss.as_ref().map_or(String::new(), |loss| format!("; {}", loss_text(loss)));
-        print_notice(&format!(
-            "leasehold: {} is not held with token {}{loss_suffix}",
-            printable(&args.name),
-            args.token
-        ));
+        let name = printable(&args.name);
+        print_notice(&format!("leasehold: {name} is not held with token {}{loss_suffix}", args.token));
     }
-    match args.output.output {
-        Format::Json => {
-            let (left_ms, lost) = (response.left_ms, response.loss.as_ref().map(Into::into));
-            output::print_json(&CheckJson {
-                current: response.current,
-                mode,
-                left_ms,
-                lost,
-                revision: response.revision,
-            })?;
-        }
-        Format::Table => {
-            let (current, left) =
-                if response.current { ("yes", format_duration_ms(response.left_ms)) } else { ("no", String::new()) };
-            let row = [args.name, args.token.to_string(), current.to_owned(), mode.unwrap_or_default(), left];
-            output::print_table(["LOCK", "TOKEN", "CURRENT", "MODE", "LEFT"], [row]);
-        }
-    }
+    let (left_ms, lost) = (response.left_ms, response.loss.as_ref().map(Into::into));
+    let json = CheckJson { current: response.current, mode: mode.clone(), left_ms, lost, revision: response.revision };
+    print_result(args.output.output, &json, || {
+        let (current, left) =
+            if response.current { ("yes", format_duration_ms(left_ms)) } else { ("no", String::new()) };
+        let row = [args.name, args.token.to_string(), current.to_owned(), mode.unwrap_or_default(), left];
+        output::print_table(["LOCK", "TOKEN", "CURRENT", "MODE", "LEFT"], [row]);
+    })?;
     Ok(if response.current { Exit::Ok } else { Exit::Rejected })
 }

@@ -1,9 +1,9 @@
 //! The `leasehold cluster` subcommands.
 
-pub(super) mod can_stop;
+pub(crate) mod can_stop;
 mod encryption;
 mod format_level;
-pub(super) mod health;
+pub(crate) mod health;
 mod placement;
 mod quorum;
 mod stop_queue;
@@ -11,15 +11,15 @@ mod stop_queue;
 use std::collections::BTreeMap;
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format};
+use leasehold_cli::output;
 use leasehold_client::{NodeStatus, StatusResponse, cluster_status};
 use leasehold_json::{StatusJson, non_empty, role_name};
 use serde::Serialize;
 
 use self::encryption::{encryption_summary, secrets_summary};
 use self::placement::{leader_priorities_summary, round_trips_summary};
+use super::{diagnose, print_result};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatusArgs {
@@ -42,10 +42,7 @@ pub(crate) struct RaiseLevelArgs {
 
 pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
-    let status = match cluster_status(&options).await {
-        Ok(status) => status,
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-    };
+    let status = diagnose(&options, cluster_status(&options).await).await?;
     if !status.trouble.is_empty() {
         output::print_notice(&format!("leasehold: {}", status.trouble));
     } else if status.leader.is_none() {
@@ -55,29 +52,19 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     if let Some(builds) = build_mismatch_text(&status.nodes) {
         output::print_notice(&format!("leasehold: the nodes run different builds: {builds}"));
     }
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&StatusJson::from(&status))?;
+    print_result(args.output.output, &StatusJson::from(&status), || {
+        let header = ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "STATE", "VERSION", "PEER ADDRESS"];
+        output::print_table(header, status.nodes.iter().map(row));
+        output::print_notice(&format!("leasehold: format level {}", status.level));
+        let lines = [round_trips_summary, leader_priorities_summary, encryption_summary, secrets_summary]
+            .map(|line| line(&status.nodes));
+        let upgrade = format_level::upgrade_advice(&status);
+        let tolerance = status.failures_tolerated.map(failure_tolerance_text);
+        let advice = non_empty(&status.advice).map(str::to_owned);
+        for line in lines.into_iter().chain([upgrade, tolerance, advice]).flatten() {
+            output::print_notice(&format!("leasehold: {line}"));
         }
-        Format::Table => {
-            output::print_table(
-                ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "STATE", "VERSION", "PEER ADDRESS"],
-                status.nodes.iter().map(row),
-            );
-            output::print_notice(&format!("leasehold: format level {}", status.level));
-            let lines = [round_trips_summary, leader_priorities_summary, encryption_summary, secrets_summary]
-                .map(|line| line(&status.nodes));
-            for summary in lines.into_iter().chain([format_level::upgrade_advice(&status)]).flatten() {
-                output::print_notice(&format!("leasehold: {summary}"));
-            }
-            if let Some(failures) = status.failures_tolerated {
-                output::print_notice(&format!("leasehold: {}", failure_tolerance_text(failures)));
-            }
-            if !status.advice.is_empty() {
-                output::print_notice(&format!("leasehold: {}", status.advice));
-            }
-        }
-    }
+    })?;
     Ok(Exit::Ok)
 }
 
@@ -90,17 +77,11 @@ struct LevelJson {
 
 pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
-    let raised = match leasehold_client::raise_level(&options, args.level).await {
-        Ok(raised) => raised,
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-    };
+    let raised = diagnose(&options, leasehold_client::raise_level(&options, args.level).await).await?;
     let (level, level_before) = (raised.level, raised.level_before);
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&LevelJson { level, level_before })?;
-        }
-        Format::Table => output::print_table(["LEVEL", "BEFORE"], [[level.to_string(), level_before.to_string()]]),
-    }
+    let json = LevelJson { level, level_before };
+    let row = [level.to_string(), level_before.to_string()];
+    print_result(args.output.output, &json, || output::print_table(["LEVEL", "BEFORE"], [row]))?;
     // Print advice but still exit with 0, because scripts run this command after upgrading each node. With `--level`, a
     // node that is too old has already caused an error.
     if args.level.is_none()

@@ -75,18 +75,15 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
 
 /// Converts `error` to a `Failure`. If the grant is no longer held, adds how it was lost.
 async fn explain_failure(client: &Client, name: &str, token: u64, error: Error) -> Failure {
-    let not_held = matches!(error, Error::NotHeld { .. });
-    let Failure { exit, message, outcome_unknown } = error.into();
+    if !matches!(error, Error::NotHeld { .. }) {
+        return error.into();
+    }
+    let Failure { exit, message, .. } = error.into();
     // If this lookup fails, report only the original error.
-    let lost = if not_held {
-        client.check_token(name, Token(token)).await.ok().and_then(|response| response.loss)
-    } else {
-        None
-    };
+    let lost = client.check_token(name, Token(token)).await.ok().and_then(|response| response.loss);
     let name = printable(name);
     match lost {
         Some(loss) => Failure::new(exit, format!("{name} is no longer held with token {token}; {}", loss_text(&loss))),
-        None if not_held => Failure::new(exit, format!("{name} with token {token}: {message}")),
-        None => Failure { exit, message, outcome_unknown },
+        None => Failure::new(exit, format!("{name} with token {token}: {message}")),
     }
 }

@@ -17,8 +17,7 @@ pub(crate) struct DebugLogArgs {
 /// Prints the log of a stopped node.
 pub(super) fn log(args: &DebugLogArgs) -> Result<Exit, Failure> {
     if !args.data_dir.is_dir() {
-        let reason =
-            settings::check_path(&args.data_dir).err().map_or(String::new(), |path_error| format!(": {path_error}"));
+        let reason = settings::check_path(&args.data_dir).err().map_or(String::new(), |error| format!(": {error}"));
         return Err(Failure::usage(format!("{} is not a directory{reason}", display_path(&args.data_dir))));
     }
     let mut out = BufWriter::new(io::stdout().lock());

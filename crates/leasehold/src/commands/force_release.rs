@@ -3,11 +3,11 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, print_notice, printable};
+use leasehold_cli::output::{self, print_notice, printable};
 use leasehold_client::Token;
 use leasehold_json::{ForceReleaseJson, reason_name};
 
-use super::reason_suffix;
+use super::{print_result, reason_suffix};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ForceReleaseArgs {
@@ -32,15 +32,11 @@ pub(super) async fn run(args: ForceReleaseArgs) -> Result<Exit, Failure> {
         let (name, suffix) = (printable(&args.name), reason_suffix(response.reason));
         print_notice(&format!("leasehold: {name} is not held with token {}{suffix}", args.token));
     }
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&ForceReleaseJson::new(response.released, response.reason.unwrap_or_default()))?;
-        }
-        Format::Table => {
-            let reason = response.reason.and_then(reason_name).unwrap_or_default();
-            let row = [args.name, response.released.to_string(), reason];
-            output::print_table(["LOCK", "RELEASED", "REASON"], [row]);
-        }
-    }
+    let json = ForceReleaseJson::new(response.released, response.reason.unwrap_or_default());
+    print_result(args.output.output, &json, || {
+        let reason = response.reason.and_then(reason_name).unwrap_or_default();
+        let row = [args.name, response.released.to_string(), reason];
+        output::print_table(["LOCK", "RELEASED", "REASON"], [row]);
+    })?;
     Ok(Exit::Ok)
 }

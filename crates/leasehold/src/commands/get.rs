@@ -3,11 +3,12 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms, format_value, print_notice, printable};
+use leasehold_cli::output::{self, format_duration_ms, format_value, print_notice, printable};
 use leasehold_client::{Holder, LockInfo, Waiter};
 use leasehold_json::LockJson;
 
 use super::lock_format::{loss_text, mode_text};
+use super::print_result;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GetArgs {
@@ -22,12 +23,7 @@ pub(crate) struct GetArgs {
 pub(super) async fn run(args: GetArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let lock = client.get(&args.name).await?;
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&LockJson::from(&lock))?;
-        }
-        Format::Table => print_table(&args.name, &lock),
-    }
+    print_result(args.output.output, &LockJson::from(&lock), || print_table(&args.name, &lock))?;
     Ok(Exit::Ok)
 }
 
@@ -37,10 +33,8 @@ fn print_table(name: &str, lock: &LockInfo) {
         print_notice(&format!("leasehold: {name} is not held"));
     }
     if lock.delay_left_ms > 0 {
-        print_notice(&format!(
-            "leasehold: {name} cannot be acquired for another {} (lock delay)",
-            format_duration_ms(lock.delay_left_ms)
-        ));
+        let left = format_duration_ms(lock.delay_left_ms);
+        print_notice(&format!("leasehold: {name} cannot be acquired for another {left} (lock delay)"));
     }
     if let Some(loss) = &lock.loss {
         print_notice(&format!("leasehold: {name}: {}", loss_text(loss)));

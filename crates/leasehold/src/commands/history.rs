@@ -3,13 +3,13 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms, print_notice};
+use leasehold_cli::output::{self, format_duration_ms, print_notice};
 use leasehold_client::{HistoryEntry, HistoryResponse, LossReason, Mode};
 use leasehold_json::HistoryJson;
 
-use super::lock_format::mode_text;
+use super::lock_format::{grant_end_text, mode_text};
+use super::{diagnose, print_result};
 
 /// The maximum number of entries that a node returns.
 const LIMIT_MAX: i64 = 1_000;
@@ -31,16 +31,8 @@ pub(crate) struct HistoryArgs {
 
 pub(super) async fn run(args: HistoryArgs) -> Result<Exit, Failure> {
     let options = args.client.options();
-    let history = match leasehold_client::history(&options, &args.name, args.limit).await {
-        Ok(history) => history,
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-    };
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&HistoryJson::from(&history))?;
-        }
-        Format::Table => print_table(&history),
-    }
+    let history = diagnose(&options, leasehold_client::history(&options, &args.name, args.limit).await).await?;
+    print_result(args.output.output, &HistoryJson::from(&history), || print_table(&history))?;
     Ok(Exit::Ok)
 }
 
@@ -74,13 +66,7 @@ fn outcome(entry: &HistoryEntry) -> String {
         LossReason::Expired if entry.token == 0 => "timed out",
         // An HTTP client leaves the queue by releasing its hold.
         LossReason::Released if entry.token == 0 => "cancelled",
-        LossReason::Expired => "expired",
-        LossReason::Released => "released",
-        LossReason::Cancelled => "cancelled",
-        LossReason::Forced => "force-released",
-        LossReason::LeaseClosed => "lease closed",
-        LossReason::Converted => "converted",
-        LossReason::Unspecified => "ended",
+        reason => grant_end_text(reason),
     };
     match entry.note.as_str() {
         _ if entry.token == 0 => format!("not acquired: {outcome}"),

@@ -26,9 +26,9 @@ pub(super) fn lock_mode_text(mode: LockMode) -> String {
     }
 }
 
-/// Describes how and when the previous holder's grant ended.
-pub(super) fn loss_text(loss: &LossInfo) -> String {
-    let reason = match loss.reason() {
+/// Describes how a grant ended, for example `expired`.
+pub(super) fn grant_end_text(reason: LossReason) -> &'static str {
+    match reason {
         LossReason::Unspecified => "ended",
         LossReason::Released => "released",
         LossReason::Expired => "expired",
@@ -36,7 +36,12 @@ pub(super) fn loss_text(loss: &LossInfo) -> String {
         LossReason::Forced => "force-released",
         LossReason::LeaseClosed => "lease closed",
         LossReason::Converted => "converted",
-    };
+    }
+}
+
+/// Describes how and when the previous holder's grant ended.
+pub(super) fn loss_text(loss: &LossInfo) -> String {
+    let reason = grant_end_text(loss.reason());
     let note = if loss.note.is_empty() { String::new() } else { format!(" ({})", printable(&loss.note)) };
     format!("previous holder: token {}, {reason} {} ago{note}", loss.token, format_duration_ms(loss.ago_ms))
 }
@@ -51,7 +56,6 @@ pub(super) fn held_text(held: &HeldInfo) -> String {
     let name = printable(&held.name);
     let queue = match held.waiters {
         0 => String::new(),
-        1 => "; 1 queued".to_owned(),
         count => format!("; {count} queued"),
     };
     let delay = match held.delay_left.is_zero() {
@@ -63,12 +67,9 @@ pub(super) fn held_text(held: &HeldInfo) -> String {
         0 | 1 => String::new(),
         count => format!(" and {} more", count - 1),
     };
-    match held.holders.first() {
-        Some(holder) => {
-            let Holder { owner, token, left_ms, .. } = holder;
-            let (owner, left) = (printable(owner), format_duration_ms(*left_ms));
-            format!("{name} is held by {owner} (token {token}, {left} left){others}{by_self}{delay}{queue}")
-        }
-        None => format!("{name} was not acquired{delay}{queue}"),
-    }
+    let Some(Holder { owner, token, left_ms, .. }) = held.holders.first() else {
+        return format!("{name} was not acquired{delay}{queue}");
+    };
+    let (owner, left) = (printable(owner), format_duration_ms(*left_ms));
+    format!("{name} is held by {owner} (token {token}, {left} left){others}{by_self}{delay}{queue}")
 }

@@ -80,10 +80,8 @@ impl Printer {
                     _ => true,
                 };
                 let visible_columns: Vec<usize> = (0..HEADER.len()).filter(is_shown).collect();
-                Self::Table {
-                    columns: StreamingTable::with_header(visible_columns.iter().map(|at| HEADER[*at])),
-                    visible_columns,
-                }
+                let columns = StreamingTable::with_header(visible_columns.iter().map(|at| HEADER[*at]));
+                Self::Table { columns, visible_columns }
             }
             Format::Json => Self::Json(false),
         }
@@ -120,21 +118,11 @@ const HEADER: [&str; 9] =
 
 fn full_row(lock: &LockInfo) -> [String; 9] {
     // The first waiter is not always the oldest, because an upgrade goes to the front of the queue.
-    let longest = lock.waiters.iter().map(|waiter| waiter.waited_ms).max();
+    let longest = format_duration_ms(lock.waiters.iter().map(|waiter| waiter.waited_ms).max().unwrap_or_default());
     let [name, mode, owner, token, left, waiters] = base_row(lock);
     let principals: BTreeSet<&str> = lock.holders.iter().map(|holder| &*holder.principal).collect();
     let principals = principals.into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
-    [
-        lock.namespace.clone(),
-        name,
-        mode,
-        owner,
-        token,
-        left,
-        waiters,
-        format_duration_ms(longest.unwrap_or_default()),
-        principals,
-    ]
+    [lock.namespace.clone(), name, mode, owner, token, left, waiters, longest, principals]
 }
 
 fn base_row(lock: &LockInfo) -> [String; 6] {

@@ -4,71 +4,44 @@
 use std::time::Duration;
 
 use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format};
 use leasehold_cli::{broken_pipe, connectivity, signals};
-use leasehold_client::LossReason;
+use leasehold_client::{ClientOptions, Error, LossReason};
 use leasehold_json::reason_name;
+use serde::Serialize;
 
 use crate::cli::{AccessCommand, CliCommand, ClusterCommand, DebugCommand, LimitsCommand, SessionCommand};
 
-mod access;
-mod acquire;
+pub(crate) mod access;
+pub(crate) mod acquire;
 mod acquisition;
-mod backup;
-mod bundle;
-mod check;
-mod cluster;
-mod convert;
-mod debug;
-mod demo;
-mod elect;
-mod force_release;
-mod get;
-mod history;
-mod limits;
-mod lock;
+pub(crate) mod backup;
+pub(crate) mod bundle;
+pub(crate) mod check;
+pub(crate) mod cluster;
+pub(crate) mod convert;
+pub(crate) mod debug;
+pub(crate) mod demo;
+pub(crate) mod elect;
+pub(crate) mod force_release;
+pub(crate) mod get;
+pub(crate) mod history;
+pub(crate) mod limits;
+pub(crate) mod lock;
 mod lock_format;
-mod ls;
-mod manual;
-mod observe;
+pub(crate) mod ls;
+pub(crate) mod manual;
+pub(crate) mod observe;
 mod outage_monitor;
-mod release;
-mod remove;
-mod renew;
-mod secret;
-mod session;
-mod set_value;
-mod transfer_leader;
+pub(crate) mod release;
+pub(crate) mod remove;
+pub(crate) mod renew;
+pub(crate) mod secret;
+pub(crate) mod session;
+pub(crate) mod set_value;
+pub(crate) mod transfer_leader;
 mod wait_reporter;
-mod watch;
-
-pub(crate) use access::{AccessLocksArgs, AccessLsArgs, GrantArgs, RequireArgs, RevokeArgs, RotateArgs};
-pub(crate) use acquire::AcquireArgs;
-pub(crate) use backup::BackupArgs;
-pub(crate) use bundle::{BundleArgs, HELP as BUNDLE_HELP};
-pub(crate) use check::CheckArgs;
-pub(crate) use cluster::can_stop::{CanStopArgs, HELP as CAN_STOP_HELP};
-pub(crate) use cluster::health::{HELP as HEALTH_HELP, HealthArgs};
-pub(crate) use cluster::{RaiseLevelArgs, StatusArgs};
-pub(crate) use convert::ConvertArgs;
-pub(crate) use debug::DebugLogArgs;
-pub(crate) use demo::DemoArgs;
-pub(crate) use elect::ElectArgs;
-pub(crate) use force_release::ForceReleaseArgs;
-pub(crate) use get::GetArgs;
-pub(crate) use history::HistoryArgs;
-pub(crate) use limits::{LimitsGetArgs, LimitsSetArgs};
-pub(crate) use lock::LockArgs;
-pub(crate) use ls::LsArgs;
-pub(crate) use manual::{CompletionsArgs, ManArgs};
-pub(crate) use observe::ObserveArgs;
-pub(crate) use release::ReleaseArgs;
-pub(crate) use remove::RemoveArgs;
-pub(crate) use renew::RenewArgs;
-pub(crate) use secret::SecretArgs;
-pub(crate) use session::{KeepAliveArgs, SessionArgs, SessionLsArgs, SessionOpenArgs};
-pub(crate) use set_value::SetValueArgs;
-pub(crate) use transfer_leader::TransferLeaderArgs;
-pub(crate) use watch::WatchArgs;
+pub(crate) mod watch;
 
 pub(crate) async fn run(subcommand: CliCommand) -> Result<Exit, Failure> {
     let result = tokio::select! {
@@ -145,6 +118,27 @@ async fn dispatch(subcommand: CliCommand) -> Result<Exit, Failure> {
         CliCommand::Man(args) => manual::man(&args),
         _ => Err(Failure::internal("internal error: no handler for this command")),
     }
+}
+
+/// Converts the error of a request that was made without a `Client`, adding the likely cause of a connection failure.
+async fn diagnose<T>(options: &ClientOptions, result: Result<T, Error>) -> Result<T, Failure> {
+    match result {
+        Ok(response) => Ok(response),
+        Err(error) => Err(connectivity::diagnose_error(options, error).await),
+    }
+}
+
+/// Prints `json` or calls `print_table`, depending on `format`.
+fn print_result(format: Format, json: &impl Serialize, print_table: impl FnOnce()) -> Result<(), Failure> {
+    if format == Format::Json {
+        return output::print_json(json).map(drop);
+    }
+    print_table();
+    Ok(())
+}
+
+fn invalid_token_failure(text: &str) -> Failure {
+    Failure::usage(format!("TOKEN: {text:?} is not a number: use the fencing token printed by `acquire`"))
 }
 
 fn to_millis(duration: Duration) -> u64 {

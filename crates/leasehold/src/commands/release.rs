@@ -8,7 +8,7 @@ use leasehold_client::{ReleasedLock, Token};
 use leasehold_json::reason_name;
 use serde::Serialize;
 
-use super::reason_suffix;
+use super::{invalid_token_failure, reason_suffix};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReleaseArgs {
@@ -72,10 +72,8 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
     }
     match (args.output.output, results.as_slice()) {
         (Format::Json, [lock]) => {
-            output::print_json(&SingleReleaseJson {
-                released: lock.released,
-                reason: lock.reason.and_then(reason_name),
-            })?;
+            let reason = lock.reason.and_then(reason_name);
+            output::print_json(&SingleReleaseJson { released: lock.released, reason })?;
         }
         (Format::Json, locks) => {
             output::print_json(&locks.iter().map(ReleasedLockJson::from).collect::<Vec<_>>())?;
@@ -94,12 +92,7 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
 /// Parses the arguments as `NAME TOKEN` pairs.
 fn parse_lock_pairs(words: &[String]) -> Result<Vec<(String, Token)>, Failure> {
     let pair = |pair: &[String]| match pair {
-        [name, token] => match token.parse() {
-            Ok(token) => Ok((name.clone(), Token(token))),
-            Err(_) => Err(Failure::usage(format!(
-                "TOKEN: {token:?} is not a number: use the fencing token printed by `acquire`"
-            ))),
-        },
+        [name, token] => Ok((name.clone(), Token(token.parse().map_err(|_| invalid_token_failure(token))?))),
         unpaired => Err(Failure::usage(format!(
             "TOKEN: missing for {:?}; specify NAME TOKEN for each lock",
             unpaired.join(" ")

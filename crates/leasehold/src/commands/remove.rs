@@ -1,10 +1,11 @@
 //! `leasehold cluster remove`: permanently removes a node from the cluster.
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format};
+use leasehold_cli::output;
 use serde::Serialize;
+
+use super::{diagnose, print_result};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
@@ -24,14 +25,8 @@ struct RemovedJson {
 
 pub(super) async fn run(args: RemoveArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
-    if let Err(error) = leasehold_client::remove_node(&options, args.node).await {
-        return Err(connectivity::diagnose_error(&options, error).await);
-    }
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&RemovedJson { removed: args.node })?;
-        }
-        Format::Table => output::print_table(["REMOVED"], [[args.node.to_string()]]),
-    }
+    diagnose(&options, leasehold_client::remove_node(&options, args.node).await).await?;
+    let json = RemovedJson { removed: args.node };
+    print_result(args.output.output, &json, || output::print_table(["REMOVED"], [[args.node.to_string()]]))?;
     Ok(Exit::Ok)
 }

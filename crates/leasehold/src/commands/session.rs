@@ -11,8 +11,8 @@ use leasehold_client::{Error, GrantInfo, LeaseId, Renewed, SessionId, SessionInf
 use leasehold_json::{CloseSessionJson, SessionJson, reason_name};
 use serde::Serialize;
 
-use super::lock_format::loss_reason_text;
-use super::{reason_suffix, to_millis};
+use super::lock_format::{lock_mode_text, loss_reason_text};
+use super::{print_result, reason_suffix, to_millis};
 use crate::cli::parse_session_id;
 
 #[derive(Debug, clap::Args)]
@@ -109,13 +109,9 @@ fn strip_pid(owner: &str) -> &str {
 }
 
 fn print_open_session(id: SessionId, left: Duration, format: Format) -> Result<(), Failure> {
-    match format {
-        Format::Json => {
-            output::print_json(&OpenSessionJson { session: id.to_string(), ttl_ms: to_millis(left) })?;
-        }
-        Format::Table => output::print_table(["SESSION", "TTL"], [[id.to_string(), output::format_duration(left)]]),
-    }
-    Ok(())
+    let json = OpenSessionJson { session: id.to_string(), ttl_ms: to_millis(left) };
+    let row = [id.to_string(), output::format_duration(left)];
+    print_result(format, &json, || output::print_table(["SESSION", "TTL"], [row]))
 }
 
 pub(super) async fn keep_alive(args: KeepAliveArgs) -> Result<Exit, Failure> {
@@ -145,35 +141,25 @@ pub(super) async fn close(args: SessionArgs) -> Result<Exit, Failure> {
     if !response.closed {
         print_notice(&format!("leasehold: session {id} was not open"));
     }
-    match output.output {
-        Format::Json => {
-            output::print_json(&CloseSessionJson::new(response.closed, response.grants_ended))?;
-        }
-        Format::Table => {
-            let row = [id.to_string(), response.closed.to_string(), response.grants_ended.to_string()];
-            output::print_table(["SESSION", "CLOSED", "GRANTS ENDED"], [row]);
-        }
-    }
+    print_result(output.output, &CloseSessionJson::new(response.closed, response.grants_ended), || {
+        let row = [id.to_string(), response.closed.to_string(), response.grants_ended.to_string()];
+        output::print_table(["SESSION", "CLOSED", "GRANTS ENDED"], [row]);
+    })?;
     Ok(Exit::Ok)
 }
 
 pub(super) async fn ls(args: SessionLsArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let sessions = client.list_sessions().await?;
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&sessions.iter().map(SessionJson::from).collect::<Vec<_>>())?;
-        }
-        Format::Table => print_table(&sessions),
-    }
+    let json: Vec<_> = sessions.iter().map(SessionJson::from).collect();
+    print_result(args.output.output, &json, || print_table(&sessions))?;
     Ok(Exit::Ok)
 }
 
 fn print_table(sessions: &[SessionInfo]) {
     let row = |info: &SessionInfo| {
         let SessionInfo { session, owner, metadata, ttl_ms, left_ms, open_ms, grant_count, wait_count, .. } = info;
-        let (ttl, left, open) =
-            (format_duration_ms(*ttl_ms), format_duration_ms(*left_ms), format_duration_ms(*open_ms));
+        let [ttl, left, open] = [*ttl_ms, *left_ms, *open_ms].map(format_duration_ms);
         let (locks, waits) = (grant_count.to_string(), wait_count.to_string());
         [session.clone(), owner.clone(), ttl, left, open, locks, waits, metadata.clone()]
     };
@@ -192,22 +178,14 @@ pub(super) async fn get(args: SessionArgs) -> Result<Exit, Failure> {
         }
         return Err(not_open_failure(id, &reason_suffix(reason.map(|_| response.reason()))));
     };
-    match output.output {
-        Format::Json => {
-            output::print_json(&SessionJson::from(info))?;
+    print_result(output.output, &SessionJson::from(info), || {
+        print_table(std::slice::from_ref(info));
+        if !info.grants.is_empty() {
+            let grants: Vec<GrantInfo> = info.grants.iter().map(Into::into).collect();
+            output::print_data("");
+            let row = |grant: &GrantInfo| [grant.name.clone(), lock_mode_text(grant.mode), grant.token.to_string()];
+            output::print_table(["LOCK", "MODE", "TOKEN"], grants.iter().map(row));
         }
-        Format::Table => {
-            print_table(std::slice::from_ref(info));
-            if !info.grants.is_empty() {
-                let grants: Vec<GrantInfo> = info.grants.iter().map(Into::into).collect();
-                output::print_data("");
-                let row = |grant: &GrantInfo| {
-                    let mode = super::lock_format::lock_mode_text(grant.mode);
-                    [grant.name.clone(), mode, grant.token.to_string()]
-                };
-                output::print_table(["LOCK", "MODE", "TOKEN"], grants.iter().map(row));
-            }
-        }
-    }
+    })?;
     Ok(Exit::Ok)
 }

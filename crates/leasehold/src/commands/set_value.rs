@@ -3,12 +3,12 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, print_notice, printable};
+use leasehold_cli::output::{self, print_notice, printable};
 use leasehold_client::{Token, ValueSet};
 use leasehold_json::reason_name;
 use serde::Serialize;
 
-use super::reason_suffix;
+use super::{print_result, reason_suffix};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetValueArgs {
@@ -59,15 +59,9 @@ pub(super) async fn run(args: SetValueArgs) -> Result<Exit, Failure> {
             SetValueJson { set: false, version: None, reason: reason.and_then(reason_name) }
         }
     };
-    let set = json.set;
-    match output.output {
-        Format::Json => {
-            output::print_json(&json)?;
-        }
-        Format::Table => {
-            let version = json.version.map_or(String::new(), |version| version.to_string());
-            output::print_table(["LOCK", "SET", "VERSION"], [[name, set.to_string(), version]]);
-        }
-    }
-    Ok(if set { Exit::Ok } else { Exit::Rejected })
+    print_result(output.output, &json, || {
+        let version = json.version.map_or(String::new(), |version| version.to_string());
+        output::print_table(["LOCK", "SET", "VERSION"], [[name, json.set.to_string(), version]]);
+    })?;
+    Ok(if json.set { Exit::Ok } else { Exit::Rejected })
 }

@@ -1,10 +1,11 @@
 //! `leasehold cluster transfer-leader`: transfers leadership to another node.
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format};
+use leasehold_cli::output;
 use serde::Serialize;
+
+use super::{diagnose, print_result};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TransferLeaderArgs {
@@ -25,19 +26,13 @@ struct LeaderTransferJson {
 
 pub(super) async fn run(args: TransferLeaderArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
-    let transferred = match leasehold_client::transfer_leader(&options, args.node).await {
-        Ok(transferred) => transferred,
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-    };
+    let transferred = diagnose(&options, leasehold_client::transfer_leader(&options, args.node).await).await?;
     let (leader, leader_before) = (transferred.leader, transferred.leader_before);
     if leader == leader_before {
         output::print_notice(&format!("leasehold: node {leader} is already the leader"));
     }
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&LeaderTransferJson { leader, leader_before })?;
-        }
-        Format::Table => output::print_table(["LEADER", "BEFORE"], [[leader.to_string(), leader_before.to_string()]]),
-    }
+    let json = LeaderTransferJson { leader, leader_before };
+    let row = [leader.to_string(), leader_before.to_string()];
+    print_result(args.output.output, &json, || output::print_table(["LEADER", "BEFORE"], [row]))?;
     Ok(Exit::Ok)
 }

@@ -74,13 +74,11 @@ impl WaitReporter<'_> {
                 continue;
             }
             let (name, token) = (printable(&lock.name), holder.token);
-            return Err(Failure::new(
-                Exit::NotAcquired,
-                format!(
-                    "{name} is already held by the enclosing `leasehold lock` (token {token}), so waiting would \
+            let message = format!(
+                "{name} is already held by the enclosing `leasehold lock` (token {token}), so waiting would \
                      deadlock: acquire it in either the outer or the inner command, not both"
-                ),
-            ));
+            );
+            return Err(Failure::new(Exit::NotAcquired, message));
         }
         Ok(())
     }

@@ -30,9 +30,7 @@ impl ListenAddresses {
         let client = address("listen", args.listen.take(), file.listen.take(), LISTEN_DEFAULT)?;
         let has_peer_listen = args.peer_listen.is_some() || file.peer_listen.is_some();
         let peer = address("peer-listen", args.peer_listen.take(), file.peer_listen.take(), PEER_LISTEN_DEFAULT)?;
-        if let Some(own_peer_address) =
-            own_peer_address.filter(|own_peer_address| !has_peer_listen && !is_loopback(own_peer_address))
-        {
+        if let Some(own_peer_address) = own_peer_address.filter(|address| !has_peer_listen && !is_loopback(address)) {
             let problem = format!(
                 "required: this node's address in `peers` is {own_peer_address}, but it listens on {PEER_LISTEN_DEFAULT} by \
                  default, which other machines cannot reach"
@@ -127,10 +125,8 @@ fn check_port_conflicts(listeners: &[(&str, Option<&String>)]) -> Result<(), Con
             *other_port == port && (*other == host || is_wildcard(other) || is_wildcard(&host))
         };
         if let Some((other, ..)) = seen.iter().find(conflicts) {
-            return Err(ConfigError::new(
-                *field,
-                format!("port {port} is already used by {other}: choose another port"),
-            ));
+            let problem = format!("port {port} is already used by {other}: choose another port");
+            return Err(ConfigError::new(*field, problem));
         }
         seen.push((field, host, port));
     }
@@ -140,11 +136,8 @@ fn check_port_conflicts(listeners: &[(&str, Option<&String>)]) -> Result<(), Con
 /// Validates a `HOST:PORT` address and returns it without surrounding whitespace or quotes.
 pub(super) fn parse_address(field: &str, address: &str) -> Result<String, ConfigError> {
     let address = settings::trim_quotes_and_whitespace(address);
-    if let Some(port) = address
-        .strip_prefix("*:")
-        .or_else(|| address.strip_prefix(':'))
-        .or_else(|| address.parse::<u16>().is_ok().then_some(address))
-    {
+    let port_only = address.strip_prefix("*:").or_else(|| address.strip_prefix(':'));
+    if let Some(port) = port_only.or_else(|| address.parse::<u16>().is_ok().then_some(address)) {
         let problem =
             format!("{address:?} has no host: use 127.0.0.1:{port}, or 0.0.0.0:{port} to listen on all interfaces");
         return Err(ConfigError::new(field, problem));

@@ -102,8 +102,7 @@ impl FileDapr {
             }
         }
         let mut listeners = Vec::with_capacity(self.listeners.len());
-        for (i, listener) in self.listeners.into_iter().enumerate() {
-            let FileListener { grpc, http, app_id } = listener;
+        for (i, FileListener { grpc, http, app_id }) in self.listeners.into_iter().enumerate() {
             let address = |field: &str, address: Option<String>| {
                 address.map(|address| parse_address(&format!("dapr.listeners[{i}].{field}"), &address)).transpose()
             };
@@ -119,9 +118,9 @@ impl FileDapr {
 impl FileStore {
     fn resolve(self, i: usize, warnings: &mut Vec<String>) -> Result<DaprStore, ConfigError> {
         let from = self.app_id_from.map(|text| text.trim().to_lowercase().parse()).transpose();
-        if let Some(prefix) = &self.key_prefix {
-            warnings
-                .extend(key_prefix_warning(prefix).map(|warning| format!("dapr.stores[{i}].key-prefix: {warning}")));
+        let from = from.map_err(|problem| ConfigError::new(format!("dapr.stores[{i}].app-id-from"), problem));
+        if let Some(warning) = self.key_prefix.as_deref().and_then(key_prefix_warning) {
+            warnings.push(format!("dapr.stores[{i}].key-prefix: {warning}"));
         }
         let mut clean = |field: &str, text| clean_name(&format!("dapr.stores[{i}].{field}"), text, warnings);
         Ok(DaprStore {
@@ -130,9 +129,7 @@ impl FileStore {
             // Do not trim: a Dapr sidecar keeps the whitespace, so trimming would produce lock names that differ from
             // the sidecar's.
             key_prefix: self.key_prefix.map_or_else(KeyPrefix::default, KeyPrefix::from),
-            app_id_from: from
-                .map_err(|problem| ConfigError::new(format!("dapr.stores[{i}].app-id-from"), problem))?
-                .unwrap_or_default(),
+            app_id_from: from?.unwrap_or_default(),
             app_id: self.app_id.map(|text| clean("app-id", text)),
         })
     }

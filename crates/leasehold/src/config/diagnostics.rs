@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use leasehold_platform::settings::contains_credential;
+use leasehold_platform::settings::{contains_credential, find_invisible_char};
 use toml::de::{DeTable, DeValue};
 
 /// Returns the line number of a setting such as `redis.passwords[1].user` or `listen`. Falls back to the line of the
@@ -28,10 +28,7 @@ pub(super) fn line_of_setting(text: &str, setting: &str) -> Option<usize> {
             (DeValue::Table(inner), _) => Some(inner),
             (DeValue::Array(entries), Some(index)) => entries.get(index).and_then(|entry| {
                 found = Some(entry.span());
-                match entry.get_ref() {
-                    DeValue::Table(inner) => Some(inner),
-                    _ => None,
-                }
+                entry.get_ref().as_table()
             }),
             _ => None,
         };
@@ -59,9 +56,7 @@ pub(super) fn syntax_hint(text: &str, span: Option<Range<usize>>) -> Option<Stri
     let number = line_at_offset(text, span?.start);
     let line = text.lines().nth(number - 1)?;
     let suspicious = |c: &char| !c.is_ascii() && (c.is_whitespace() || "“”„‘’".contains(*c));
-    let Some(suspicious) =
-        line.chars().find(suspicious).or_else(|| leasehold_platform::settings::find_invisible_char(line))
-    else {
+    let Some(suspicious) = line.chars().find(suspicious).or_else(|| find_invisible_char(line)) else {
         return foreign_syntax_hint(line).map(|advice| format!("line {number}: {advice}"));
     };
     let code = u32::from(suspicious);

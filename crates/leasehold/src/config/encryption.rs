@@ -90,10 +90,8 @@ impl EncryptionArgs {
                     .map_err(|reason| ConfigError::new("tls-cert", reason))?
             }
             (None, [(_, None), (_, None), _]) => {
-                let is_exposed = |address: &&&String| !is_loopback(address);
-                if let Some(address) =
-                    listen.iter().find(is_exposed).filter(|_| !self.insecure.or(file.insecure).unwrap_or_default())
-                {
+                let is_insecure = self.insecure.or(file.insecure).unwrap_or_default();
+                if !is_insecure && let Some(address) = listen.iter().find(|address| !is_loopback(address)) {
                     warnings.push(format!(
                         "connections are not encrypted, and other machines can reach {address}: \
                      give all nodes a --secret-file (generate one with `leasehold secret`), or pass --insecure if \
@@ -114,10 +112,9 @@ impl EncryptionArgs {
                 let missing: Vec<&str> =
                     certificate_files.iter().filter(|(_, path)| path.is_none()).map(|(name, _)| *name).collect();
                 let field = missing.first().copied().unwrap_or("tls-cert");
-                let problem = format!(
-                    "required: tls-cert, tls-key and tls-ca must be set together (missing: {})",
-                    missing.join(" and ")
-                );
+                let missing = missing.join(" and ");
+                let problem =
+                    format!("required: tls-cert, tls-key and tls-ca must be set together (missing: {missing})");
                 return Err(ConfigError::new(field, problem));
             }
         };
@@ -148,8 +145,7 @@ pub(super) fn is_exposed_in_plaintext(security: Option<&Security>, listen_addres
 pub(crate) fn write_tls_only_marker(data_dir: &Path, security: Option<&Security>) -> std::io::Result<()> {
     let denies_plaintext = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
     if denies_plaintext && !is_data_dir(data_dir) {
-        std::fs::write(data_dir.join(TLS_ONLY_MARKER_FILE), "")
-    } else {
-        Ok(())
+        std::fs::write(data_dir.join(TLS_ONLY_MARKER_FILE), "")?;
     }
+    Ok(())
 }

@@ -83,10 +83,8 @@ pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
         if let Some(number) = diagnostics::line_with_secret(text, error.span()) {
             let message = Some(error.message()).filter(|message| message.starts_with("unknown field "));
             let problem = message.unwrap_or("cannot parse the value: put it in single quotes");
-            return ConfigError::new(
-                field,
-                format!("line {number} (not shown, as it may contain a secret): {problem}"),
-            );
+            let problem = format!("line {number} (not shown, as it may contain a secret): {problem}");
+            return ConfigError::new(field, problem);
         }
         let hint =
             diagnostics::syntax_hint(text, error.span()).or_else(|| diagnostics::key_spelling_hint(error.message()));

@@ -45,11 +45,9 @@ impl MemberSettings {
             }
             (_, _, _) if is_standalone => return Err(missing_data_dir_error()),
             (node_id, data_dir, peers) => {
-                return Err(missing_settings_error([
-                    ("node-id", node_id.is_some()),
-                    ("data-dir", data_dir.is_some()),
-                    ("peers", peers.is_some()),
-                ]));
+                let required =
+                    [("node-id", node_id.is_some()), ("data-dir", data_dir.is_some()), ("peers", peers.is_some())];
+                return Err(missing_settings_error(required));
             }
         };
         let data_dir = resolve_data_dir(data_dir, sources.raw_value("data-dir").map(Path::new), warnings)?;
@@ -79,16 +77,12 @@ fn missing_settings_error(required: [(&str, bool); 3]) -> ConfigError {
     ConfigError::new(first, format!("required for a cluster member{others}"))
 }
 
-/// Validates the data directory. `path` is the cleaned value, and `raw_path` is the unmodified value of the environment
-/// variable. If `raw_path` already contains the node's data, it takes precedence, so that the node does not start with
+/// Validates the data directory. `path` is the cleaned value, and `raw` is the unmodified value of the environment
+/// variable. If `raw` already contains the node's data, it takes precedence, so that the node does not start with
 /// an empty directory.
-fn resolve_data_dir(
-    path: PathBuf,
-    raw_path: Option<&Path>,
-    warnings: &mut Vec<String>,
-) -> Result<PathBuf, ConfigError> {
-    let parse_error = raw_path.and_then(Path::to_str).and_then(|text| settings::clean(text).err());
-    let path = raw_path.filter(|raw| is_data_dir(raw)).map_or(path, Path::to_owned);
+fn resolve_data_dir(path: PathBuf, raw: Option<&Path>, warnings: &mut Vec<String>) -> Result<PathBuf, ConfigError> {
+    let parse_error = raw.and_then(Path::to_str).and_then(|text| settings::clean(text).err());
+    let path = raw.filter(|raw| is_data_dir(raw)).map_or(path, Path::to_owned);
     if path.is_file() {
         return Err(ConfigError::new("data-dir", format!("{} is a file: specify a directory", display_path(&path))));
     }

@@ -74,8 +74,7 @@ impl FileRedis {
         let set_without_ttl = self.set_without_ttl()?;
         if let SetWithoutTtl::Cap(cap) = set_without_ttl {
             let limits = Limits::default();
-            let (ttl_min, ttl_max) =
-                (Duration::from_millis(limits.ttl_ms_min), Duration::from_millis(limits.ttl_ms_max));
+            let [ttl_min, ttl_max] = [limits.ttl_ms_min, limits.ttl_ms_max].map(Duration::from_millis);
             if !(ttl_min..=ttl_max).contains(&cap) {
                 let clamped = humantime::format_duration(cap.clamp(ttl_min, ttl_max));
                 warnings
@@ -106,13 +105,8 @@ impl FileRedis {
 
     fn set_without_ttl(&self) -> Result<SetWithoutTtl, ConfigError> {
         let field = "redis.set-without-ttl-cap";
-        let cap = match &self.set_without_ttl_cap {
-            None => None,
-            Some(text) => match parse_duration(text) {
-                Ok(cap) => Some(cap),
-                Err(error) => return config_error(field, format!("{text:?}: {error}")),
-            },
-        };
+        let parse = |text| parse_duration(text).or_else(|error| config_error(field, format!("{text:?}: {error}")));
+        let cap = self.set_without_ttl_cap.as_deref().map(parse).transpose()?;
         match (self.set_without_ttl, cap) {
             (Some(Policy::Cap), None) => {
                 config_error(field, "required with set-without-ttl = \"cap\": specify the TTL to apply, such as \"1h\"")
@@ -169,21 +163,13 @@ impl FilePassword {
                 }
                 secret
             }
-            (None, Some(path)) => match Secret::read(&path) {
-                Ok(secret) => {
-                    let warning = secret.likely_mistake();
-                    warnings.extend(
-                        warning.map(|warning| format!("{entry}.password-file: {} {warning}", display_path(&path))),
-                    );
-                    secret
-                }
-                Err(problem) => {
-                    return config_error(
-                        &format!("{entry}.password-file"),
-                        format!("{} {problem}", display_path(&path)),
-                    );
-                }
-            },
+            (None, Some(path)) => {
+                let (field, shown) = (format!("{entry}.password-file"), display_path(&path));
+                let secret =
+                    Secret::read(&path).or_else(|problem| config_error(&field, format!("{shown} {problem}")))?;
+                warnings.extend(secret.likely_mistake().map(|warning| format!("{field}: {shown} {warning}")));
+                secret
+            }
             (None, None) => return config_error(&entry, "neither password nor password-file is set"),
             (Some(_), Some(_)) => return config_error(&entry, "both password and password-file are set"),
         };
@@ -197,8 +183,7 @@ impl FilePassword {
                 ));
             }
         }
-        let namespace =
-            self.namespace.map(|text| clean_name(&format!("redis.passwords[{i}].namespace"), text, warnings));
+        let namespace = self.namespace.map(|text| clean_name(&format!("{entry}.namespace"), text, warnings));
         Ok((RedisPassword { password: secret.raw, user: self.user, namespace }, secret.cleaned))
     }
 }

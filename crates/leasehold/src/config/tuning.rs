@@ -54,13 +54,7 @@ pub(super) struct FileTuning {
 impl FileTuning {
     /// Returns the configured memory limit in bytes.
     pub(super) fn memory_max(&self) -> Result<Option<u64>, ConfigError> {
-        match self.memory_mib {
-            Some(mib) if mib < MEMORY_MIB_MIN => {
-                let problem = format!("{mib} is below the minimum of {MEMORY_MIB_MIN}");
-                Err(ConfigError::new("tuning.memory-mib", problem))
-            }
-            mib => Ok(mib.map(|mib| mib.saturating_mul(1 << 20))),
-        }
+        mib_to_bytes("tuning.memory-mib", self.memory_mib, MEMORY_MIB_MIN)
     }
 
     pub(super) fn resolve(self) -> Result<Tuning, ConfigError> {
@@ -70,12 +64,7 @@ impl FileTuning {
             Some(text) => leasehold_cli::args::parse_duration(&text)
                 .map_err(|error| ConfigError::new(format!("tuning.{field}"), format!("{text:?}: {error}"))),
         };
-        let log_bytes_max = match self.log_mib {
-            Some(mib) if mib < LOG_MIB_MIN => {
-                return Err(ConfigError::new("tuning.log-mib", format!("{mib} is below the minimum of {LOG_MIB_MIN}")));
-            }
-            mib => mib.map_or(default.log_bytes_max, |mib| mib.saturating_mul(1 << 20)),
-        };
+        let log_bytes_max = mib_to_bytes("tuning.log-mib", self.log_mib, LOG_MIB_MIN)?;
         Ok(Tuning {
             heartbeat: duration("heartbeat", self.heartbeat, default.heartbeat)?,
             election_min: duration("election-min", self.election_min, default.election_min)?,
@@ -83,7 +72,7 @@ impl FileTuning {
             snapshot_entries: self.snapshot_entries.unwrap_or(default.snapshot_entries),
             keep_entries: self.keep_entries.unwrap_or(default.keep_entries),
             replay_bytes: default.replay_bytes,
-            log_bytes_max,
+            log_bytes_max: log_bytes_max.unwrap_or(default.log_bytes_max),
             checkpoint_interval: duration(
                 "checkpoint-interval",
                 self.checkpoint_interval,
@@ -92,5 +81,12 @@ impl FileTuning {
             drift_max_ppm: self.drift_max_ppm.unwrap_or(default.drift_max_ppm),
             leader_wait_max: duration("leader-wait-max", self.leader_wait_max, default.leader_wait_max)?,
         })
+    }
+}
+
+fn mib_to_bytes(field: &str, mib: Option<u64>, min: u64) -> Result<Option<u64>, ConfigError> {
+    match mib {
+        Some(mib) if mib < min => Err(ConfigError::new(field, format!("{mib} is below the minimum of {min}"))),
+        mib => Ok(mib.map(|mib| mib.saturating_mul(1 << 20))),
     }
 }

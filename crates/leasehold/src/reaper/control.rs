@@ -231,7 +231,7 @@ pub(crate) fn open(locations: &[String]) -> io::Result<(MessageReceiver, Message
 impl ControlChannel {
     pub(crate) fn new(connection: &ConnectionSettings) -> io::Result<Self> {
         let settings = serde_json::to_vec(connection)?;
-        let (reaper_connection, mut writer) = io::pipe()?;
+        let (connection, mut writer) = io::pipe()?;
         // A CA bundle can exceed the pipe's capacity, so the write may block until the reaper reads.
         std::thread::Builder::new().name("settings".to_owned()).spawn(move || writer.write_all(&settings))?;
         let (reaper_instructions, instructions) = io::pipe()?;
@@ -239,11 +239,7 @@ impl ControlChannel {
         Ok(Self {
             instructions: MessageSender::new(instructions.into())?,
             reports: MessageReceiver::new(pipe::Receiver::from_owned_fd(reports.into())?),
-            reaper_ends: ReaperEnds {
-                instructions: reaper_instructions,
-                reports: reaper_reports,
-                connection: reaper_connection,
-            },
+            reaper_ends: ReaperEnds { instructions: reaper_instructions, reports: reaper_reports, connection },
         })
     }
 }

@@ -131,9 +131,7 @@ pub(crate) fn run(args: ReaperArgs) -> ExitCode {
 }
 
 async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
-    let failed = |resource: &str, error: std::io::Error| {
-        Failure::internal(format!("the reaper cannot set up its {resource}: {error}"))
-    };
+    let failed = |resource, error| Failure::internal(format!("the reaper cannot set up its {resource}: {error}"));
     // `systemctl stop` and similar tools signal the reaper too. Ignore these signals so that the command has time to
     // shut down.
     let _ignored_signals = (Signals::listen_for_termination()?, Signals::listen_for_forwarded()?);
@@ -319,10 +317,8 @@ impl Reaper {
             *rounds_done += 1;
             if *rounds_done == KILL_ROUNDS_BEFORE_WARNING && !unkillable.is_empty() {
                 let pids: Vec<String> = unkillable.iter().map(|pid| pid.as_raw_nonzero().to_string()).collect();
-                print_notice(&format!(
-                    "leasehold: processes {} are still running: no permission to kill them",
-                    pids.join(", ")
-                ));
+                let pids = pids.join(", ");
+                print_notice(&format!("leasehold: processes {pids} are still running: no permission to kill them"));
             }
         }
     }

@@ -1,15 +1,15 @@
 //! `leasehold access locks`: lists the locks that a principal holds.
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms};
+use leasehold_cli::output::{self, format_duration_ms};
 use leasehold_client::PrincipalLock;
 use leasehold_json::HolderJson;
 use serde::Serialize;
 
 use super::{list_access, parse};
 use crate::commands::lock_format::mode_text;
+use crate::commands::{diagnose, print_result};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AccessLocksArgs {
@@ -40,19 +40,10 @@ impl<'a> From<&'a PrincipalLock> for PrincipalLockJson<'a> {
 pub(in crate::commands) async fn run(args: AccessLocksArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
     let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
-    let locks = match leasehold_client::principal_locks(&options, &name).await {
-        Ok(locks) => locks,
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-    };
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&locks.iter().map(PrincipalLockJson::from).collect::<Vec<_>>())?;
-        }
-        Format::Table => {
-            let header = ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS"];
-            output::print_table(header, locks.into_iter().map(row));
-        }
-    }
+    let locks = diagnose(&options, leasehold_client::principal_locks(&options, &name).await).await?;
+    let json: Vec<_> = locks.iter().map(PrincipalLockJson::from).collect();
+    let header = ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS"];
+    print_result(args.output.output, &json, || output::print_table(header, locks.iter().cloned().map(row)))?;
     Ok(Exit::Ok)
 }
 

@@ -5,7 +5,6 @@ mod parse;
 mod require;
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format, format_duration_ms, print_data, print_notice, printable};
 use leasehold_client::{
@@ -21,6 +20,7 @@ pub(super) use self::locks::run as locks;
 use self::parse::{NamespacePatterns, Role, lenient_enum};
 pub(crate) use self::require::RequireArgs;
 pub(super) use self::require::run as require;
+use super::{diagnose, print_result};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GrantArgs {
@@ -124,19 +124,15 @@ pub(super) async fn grant(args: GrantArgs) -> Result<Exit, Failure> {
 
 pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
     let ListAccessResponse { entries, required, .. } = list_access(&args.reach.options()).await?;
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&AccessJson { required, callers: entries.iter().map(PrincipalJson::from).collect() })?;
-        }
-        Format::Table => {
-            output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(row));
-            print_notice(if required {
-                "leasehold: authentication is required: anonymous clients are rejected"
-            } else {
-                "leasehold: authentication is optional: anonymous clients have full access until you run `leasehold access require on`"
-            });
-        }
-    }
+    let json = AccessJson { required, callers: entries.iter().map(PrincipalJson::from).collect() };
+    print_result(args.output.output, &json, || {
+        output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(row));
+        print_notice(if required {
+            "leasehold: authentication is required: anonymous clients are rejected"
+        } else {
+            "leasehold: authentication is optional: anonymous clients have full access until you run `leasehold access require on`"
+        });
+    })?;
     Ok(Exit::Ok)
 }
 
@@ -144,18 +140,13 @@ pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
     let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
     change_access(&options, AccessChange::Revoke(RevokeAccess { name: name.clone() })).await?;
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&RevokedJson { revoked: &name })?;
-        }
-        Format::Table => {
-            output::print_table(["REVOKED"], [[name]]);
-            print_notice(
-                "leasehold: the principal's locks stay held until their leases expire; to release one now, use \
+    print_result(args.output.output, &RevokedJson { revoked: &name }, || {
+        output::print_table(["REVOKED"], [[name.clone()]]);
+        print_notice(
+            "leasehold: the principal's locks stay held until their leases expire; to release one now, use \
                  `leasehold force-release`",
-            );
-        }
-    }
+        );
+    })?;
     Ok(Exit::Ok)
 }
 
@@ -173,45 +164,32 @@ pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
         return print_token(&token, &name, args.output.output);
     }
     let entry = change_access(&options, AccessChange::DropOld(DropOldAccess { name })).await?.unwrap_or_default();
-    match args.output.output {
-        Format::Json => {
-            output::print_json(&PrincipalJson::from(&entry))?;
-        }
-        Format::Table => output::print_table(["NAME", "CREDENTIAL"], [[entry.name.clone(), credential_text(&entry)]]),
-    }
+    let row = [entry.name.clone(), credential_text(&entry)];
+    print_result(args.output.output, &PrincipalJson::from(&entry), || {
+        output::print_table(["NAME", "CREDENTIAL"], [row])
+    })?;
     Ok(Exit::Ok)
 }
 
 /// Prints a new token. In table format, stdout gets only the token, so that it can be redirected to a file.
 fn print_token(token: &AccessToken, name: &str, format: Format) -> Result<Exit, Failure> {
-    match format {
-        Format::Json => {
-            output::print_json(&TokenJson { name, token: token.text() })?;
-        }
-        Format::Table => {
-            print_data(token.text());
-            let name = printable(name);
-            print_notice(&format!(
-                "leasehold: this token is shown only once. Store it in a file that only {name} can read, and set \
+    print_result(format, &TokenJson { name, token: token.text() }, || {
+        print_data(token.text());
+        let name = printable(name);
+        print_notice(&format!(
+            "leasehold: this token is shown only once. Store it in a file that only {name} can read, and set \
                  LEASEHOLD_TOKEN_FILE to its path"
-            ));
-        }
-    }
+        ));
+    })?;
     Ok(Exit::Ok)
 }
 
 async fn list_access(options: &ClientOptions) -> Result<ListAccessResponse, Failure> {
-    match leasehold_client::access(options).await {
-        Ok(response) => Ok(response),
-        Err(error) => Err(connectivity::diagnose_error(options, error).await),
-    }
+    diagnose(options, leasehold_client::access(options).await).await
 }
 
 async fn change_access(options: &ClientOptions, change: AccessChange) -> Result<Option<AccessEntry>, Failure> {
-    match leasehold_client::change_access(options, change).await {
-        Ok(entry) => Ok(entry),
-        Err(error) => Err(connectivity::diagnose_error(options, error).await),
-    }
+    diagnose(options, leasehold_client::change_access(options, change).await).await
 }
 
 /// Like `change_access`, for a change that adds a token. If the outcome is unknown, warns that the token may have been

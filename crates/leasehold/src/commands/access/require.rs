@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format, format_duration_ms, print_notice};
 use leasehold_client::{AccessChange, ClientOptions, Error, RequireAccess, UnnamedUse, access, cluster_status};
 use serde::Serialize;
 
 use super::parse::lenient_enum;
+use crate::commands::{diagnose, print_result};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Switch {
@@ -86,19 +86,15 @@ pub(in crate::commands) async fn run(args: RequireArgs) -> Result<Exit, Failure>
         let usage = AnonymousUsage::collect(&options).await?;
         let result = super::change_access(&options, change).await;
         usage.print(result.is_ok(), format)?;
-        result?;
-        return Ok(Exit::Ok);
+        return result.map(|_| Exit::Ok);
     }
     super::change_access(&options, change).await?;
-    match format {
-        Format::Json => {
-            output::print_json(&RequiredJson { required: on })?;
-        }
-        Format::Table if on => {
-            print_notice("leasehold: authentication is now required: anonymous clients are rejected")
-        }
-        Format::Table => print_notice("leasehold: authentication is now optional: anonymous clients have full access"),
-    }
+    let notice = if on {
+        "leasehold: authentication is now required: anonymous clients are rejected"
+    } else {
+        "leasehold: authentication is now optional: anonymous clients have full access"
+    };
+    print_result(format, &RequiredJson { required: on }, || print_notice(notice))?;
     Ok(Exit::Ok)
 }
 
@@ -111,10 +107,7 @@ struct AnonymousUsage {
 impl AnonymousUsage {
     /// Queries every node, because each one counts only its own calls.
     async fn collect(options: &ClientOptions) -> Result<Self, Failure> {
-        let status = match cluster_status(options).await {
-            Ok(status) => status,
-            Err(error) => return Err(connectivity::diagnose_error(options, error).await),
-        };
+        let status = diagnose(options, cluster_status(options).await).await?;
         let mut addresses = options.endpoints.clone();
         if options.dialer.takes_learnt_addresses() {
             addresses
@@ -123,8 +116,7 @@ impl AnonymousUsage {
         addresses.sort_unstable();
         addresses.dedup();
         let responses = join_all(addresses.into_iter().map(|address| async move {
-            let node_options = ClientOptions { endpoints: vec![address], ..options.clone() };
-            access(&node_options).await
+            access(&ClientOptions { endpoints: vec![address], ..options.clone() }).await
         }));
         let mut by_node = BTreeMap::new();
         for response in responses.await {
@@ -165,8 +157,7 @@ impl AnonymousUsage {
             ));
         }
         if possible {
-            let calls: u64 =
-                self.by_node.values().flat_map(|usage| &usage.calls).map(|api_calls| api_calls.calls).sum();
+            let calls: u64 = self.by_node.values().flat_map(|usage| &usage.calls).map(|api| api.calls).sum();
             let found = match calls {
                 0 => "no anonymous calls were recorded".to_owned(),
                 1 => "1 anonymous call would have been rejected".to_owned(),

@@ -51,7 +51,6 @@ fn read_tail(path: &Path) -> io::Result<String> {
     file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
     let text = decode_text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
     // Drop the partial first line: the part that marks it as sensitive may have been cut off.
-    let complete_lines =
-        if start == 0 { text.as_str() } else { text.split_once('\n').map_or("", |(_, complete_lines)| complete_lines) };
+    let complete_lines = if start == 0 { text.as_str() } else { text.split_once('\n').map_or("", |(_, rest)| rest) };
     Ok(complete_lines.to_owned())
 }

@@ -41,11 +41,8 @@ pub(super) async fn collect(options: &ClientOptions, http: &[String]) -> Vec<Bun
         BundleFile::new(format!("nodes/{}/status.json", directory_name(node)), text.unwrap_or_else(|message| message))
     };
     let files: Vec<BundleFile> = nodes.iter().zip(responses).map(to_file).collect();
-    let http = if http.is_empty() {
-        nodes.iter().filter_map(|node| guess_http_address(node)).collect()
-    } else {
-        http.to_vec()
-    };
+    let guessed = nodes.iter().filter_map(|node| guess_http_address(node));
+    let http = if http.is_empty() { guessed.collect() } else { http.to_vec() };
     let pages = join_all(http.iter().filter(is_address).map(|address| fetch_pages(options, address))).await;
     files.into_iter().chain(pages.into_iter().flatten()).collect()
 }
@@ -53,8 +50,7 @@ pub(super) async fn collect(options: &ClientOptions, http: &[String]) -> Vec<Bun
 /// Fetches `HTTP_PAGES` from a node. The port may be a guess, so response bodies from any other service are omitted.
 async fn fetch_pages(options: &ClientOptions, address: &str) -> Vec<BundleFile> {
     let responses = join_all(HTTP_PAGES.map(|page| http_get(options, address, page))).await;
-    let is_node =
-        responses.iter().flatten().any(|response| NODE_MARKERS.iter().any(|marker| response.contains(marker)));
+    let is_node = responses.iter().flatten().any(|page| NODE_MARKERS.iter().any(|marker| page.contains(marker)));
     let to_file = |(page, response): (&str, Result<String, String>)| {
         let text = match response {
             Ok(response) => {

@@ -59,15 +59,13 @@ pub(super) struct CollectedSettings {
 
 pub(super) fn collect(config: Option<PathBuf>) -> CollectedSettings {
     let mut settings = CollectedSettings::default();
-    settings
-        .config_files
-        .extend(config.or_else(|| Some(CONFIG_PATH_DEFAULT.into()).filter(|path: &PathBuf| path.exists())));
+    let default_config = || Some(PathBuf::from(CONFIG_PATH_DEFAULT)).filter(|path| path.exists());
+    settings.config_files.extend(config.or_else(default_config));
     settings.add_heading("environment of this command");
     for (name, value) in std::env::vars_os() {
         settings.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
     }
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    for process in processes {
+    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         settings.add_process(&process.path());
     }
     settings.working_dir.clear();

@@ -14,12 +14,9 @@ pub(super) fn upgrade_advice(status: &StatusResponse) -> Option<String> {
     }
     let raise = "run `leasehold cluster raise-level`";
     Some(if lowest < highest {
-        let older: Vec<String> =
-            by_level.range(..highest).map(|(level, nodes)| format!("{nodes} (up to level {level})")).collect();
-        format!(
-            "format level {highest} is not supported by {}: upgrade or unset level-max, then {raise}",
-            older.join(", ")
-        )
+        let older = by_level.range(..highest).map(|(level, nodes)| format!("{nodes} (up to level {level})"));
+        let older = older.collect::<Vec<_>>().join(", ");
+        format!("format level {highest} is not supported by {older}: upgrade or unset level-max, then {raise}")
     } else if status.nodes.iter().all(|node| node.up) {
         format!("all nodes support format level {highest}: {raise} to finish the upgrade; this rules out a rollback")
     } else {

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, LockMode, LockSpec, Renewed, Wait};
+use tokio::time::timeout;
 
 const NAMESPACE: &str = "leasehold";
 const LOCK_NAME: &str = "stopping";
@@ -34,23 +35,19 @@ pub(super) struct StopQueue {
 
 impl StopQueue {
     pub(super) fn new(options: &ClientOptions) -> Self {
-        Self {
-            options: ClientOptions { namespace: NAMESPACE.to_owned(), ..options.clone() },
-            client: None,
-            grant: None,
-        }
+        let options = ClientOptions { namespace: NAMESPACE.to_owned(), ..options.clone() };
+        Self { options, client: None, grant: None }
     }
 
     /// Enqueues `node` or renews its entry, then reads the queue.
     pub(super) async fn update(&mut self, node: u64) -> anyhow::Result<StoppingNodes> {
-        tokio::time::timeout(UPDATE_TIMEOUT, Box::pin(self.renew_and_read(node))).await?
+        timeout(UPDATE_TIMEOUT, Box::pin(self.renew_and_read(node))).await?
     }
 
     /// Removes the entry. If that fails, the entry expires.
     pub(super) async fn leave(&self) {
         if let (Some(client), Some(grant)) = (&self.client, &self.grant) {
-            let _best_effort =
-                tokio::time::timeout(UPDATE_TIMEOUT, Box::pin(client.release(LOCK_NAME, grant.token))).await;
+            let _best_effort = timeout(UPDATE_TIMEOUT, Box::pin(client.release(LOCK_NAME, grant.token))).await;
         }
     }
 
@@ -63,9 +60,8 @@ impl StopQueue {
             Some(grant) if matches!(client.renew(&grant.lease, None).await?, Renewed::Alive { .. }) => grant.token,
             _ => {
                 let request = client.raw([LockSpec { name: LOCK_NAME.to_owned(), mode: LockMode::Shared }]).ttl(TTL);
-                let Acquisition::Acquired(grant) =
-                    request.owner(format!("{OWNER_PREFIX}{node}")).run(Wait::Try).await?
-                else {
+                let request = request.owner(format!("{OWNER_PREFIX}{node}"));
+                let Acquisition::Acquired(grant) = request.run(Wait::Try).await? else {
                     anyhow::bail!("another client holds the lock {LOCK_NAME:?} in the namespace {NAMESPACE:?}");
                 };
                 self.grant.insert(grant).token

@@ -57,11 +57,8 @@ impl Scenario {
     /// Waits until a leader is elected and all nodes are up. Returns the leader and two other nodes.
     async fn wait_for_cluster(&self, nodes: &mut LocalCluster) -> Result<(u64, [u64; 2]), Failure> {
         let ids = nodes.ids();
-        self.print_step(&format!(
-            "starting {} server processes on loopback, data in {}",
-            ids.len(),
-            nodes.dir().display()
-        ));
+        let dir = nodes.dir().display();
+        self.print_step(&format!("starting {} server processes on loopback, data in {dir}", ids.len()));
         let all = self.options(nodes.endpoints(), "demo");
         let (leader, status) = with_step_timeout("a leader", async {
             loop {
@@ -120,9 +117,8 @@ impl Scenario {
         let pid = nodes.kill(leader).await?;
         let killed = self.clock.now();
         self.print_step(&format!("kill -9 {pid}: node {leader}, the leader, is down"));
-        let lock =
-            with_step_timeout("a read of the lock after the leader died", async { Ok(bob.get(LOCK_NAME).await?) })
-                .await?;
+        let read = async { Ok(bob.get(LOCK_NAME).await?) };
+        let lock = with_step_timeout("a read of the lock after the leader died", read).await?;
         let gap = self.clock.now().since(killed);
         expect_holder(&lock, "alice", guard.token())?;
         let survivors = self.options(vec![nodes.endpoint(other)?], "demo");
@@ -154,10 +150,8 @@ impl Scenario {
             return Err(Failure::internal("alice lost the lock before releasing it"));
         }
         self.print_step("alice released it");
-        let guard = with_step_timeout("bob's turn", async {
-            waiting.await.map_err(|error| Failure::internal(error.to_string()))?.map_err(Failure::from)
-        })
-        .await?;
+        let granted = async { Ok(waiting.await.map_err(|error| Failure::internal(error.to_string()))??) };
+        let guard = with_step_timeout("bob's turn", granted).await?;
         let new = guard.token();
         if new <= old {
             return Err(Failure::internal(format!("bob's token {new} is not greater than alice's token {old}")));

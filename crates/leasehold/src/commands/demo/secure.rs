@@ -39,9 +39,8 @@ impl SecureDemo {
             self.secret_path()
         ));
         let foreign = TemporarySecret::new()?.dialer();
-        for (description, dialer) in
-            [("a client without the secret", Dialer::tcp()), ("a client with the wrong secret", foreign)]
-        {
+        let clients = [("a client without the secret", Dialer::tcp()), ("a client with the wrong secret", foreign)];
+        for (description, dialer) in clients {
             let options = ClientOptions { dialer, ..ClientOptions::new(nodes.endpoints().first()) };
             let result = with_step_timeout(description, async { Ok(cluster_status(&options).await) }).await?;
             match result {
@@ -77,9 +76,8 @@ impl SecureDemo {
                     scenario.print_step(&format!("the same client is denied access to other namespaces: {message}"));
                 }
                 other => {
-                    return Err(Failure::internal(format!(
-                        "unexpected result for the access token in namespace {namespace}: {other:?}"
-                    )));
+                    let message = format!("unexpected result for the access token in namespace {namespace}: {other:?}");
+                    return Err(Failure::internal(message));
                 }
             }
         }

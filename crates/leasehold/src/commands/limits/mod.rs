@@ -3,15 +3,15 @@
 mod text;
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, print_notice, printable};
+use leasehold_cli::output::{self, print_notice, printable};
 use leasehold_client::{Error, LimitChange, LimitInfo, LimitUnit};
 use leasehold_json::{non_empty, strip_enum_prefix as enum_name};
 use leasehold_platform::settings;
 use serde::Serialize;
 
 use self::text::{humanize_error, short_name, value_text};
+use super::{diagnose, print_result};
 
 /// Selects the namespace for other subcommands. `limits set` ignores it, and applies to all namespaces unless
 /// `--namespace` is given.
@@ -93,17 +93,11 @@ impl<'a> LimitJson<'a> {
 pub(super) async fn get(args: LimitsGetArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
     let namespace = args.namespace.or(args.by_flag);
-    let limits = match leasehold_client::limits(&options, namespace.as_deref()).await {
-        Ok(response) => response.limits,
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-    };
-    match args.output.output {
-        Format::Json => {
-            let json = limits.iter().map(|info| LimitJson::new(info, None)).collect();
-            output::print_json(&LimitsJson { namespace: namespace.as_deref(), limits: json })?;
-        }
-        Format::Table => output::print_table(["LIMIT", "VALUE", "IN USE", "DEFAULT", "RANGE"], limits.iter().map(row)),
-    }
+    let limits = diagnose(&options, leasehold_client::limits(&options, namespace.as_deref()).await).await?.limits;
+    let json = limits.iter().map(|info| LimitJson::new(info, None)).collect();
+    print_result(args.output.output, &LimitsJson { namespace: namespace.as_deref(), limits: json }, || {
+        output::print_table(["LIMIT", "VALUE", "IN USE", "DEFAULT", "RANGE"], limits.iter().map(row));
+    })?;
     Ok(Exit::Ok)
 }
 
@@ -129,16 +123,12 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
     let options = args.reach.options();
     let namespace = args.namespace.as_deref();
     // Fetch the limits and their units from the cluster, which may run a different build.
-    let known = match leasehold_client::limits(&options, namespace).await {
-        Ok(response) => response.limits,
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
-    };
+    let known = diagnose(&options, leasehold_client::limits(&options, namespace).await).await?.limits;
     let changes = args.changes.iter().map(|change| text::parse_change(change, &known));
     let changes: Vec<LimitChange> = changes.collect::<Result<_, String>>().map_err(Failure::usage)?;
     let changed = match leasehold_client::set_limits(&options, namespace, changes).await {
-        Ok(response) => response.limits,
         Err(Error::InvalidArgument { message, .. }) => return Err(Failure::usage(humanize_error(&message, &known))),
-        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
+        result => diagnose(&options, result).await?.limits,
     };
     if namespace.is_none() && settings::read_env_var(NAMESPACE_VARIABLE).is_ok_and(|name| name.is_some()) {
         print_notice(&format!(
@@ -147,23 +137,17 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
     }
     let changed: Vec<(LimitInfo, u64)> =
         changed.into_iter().filter_map(|entry| Some((entry.limit?, entry.value_before))).collect();
-    changed
-        .iter()
-        .filter_map(|(info, _)| over_limit_warning(info, namespace))
-        .for_each(|warning| print_notice(&warning));
-    match args.output.output {
-        Format::Json => {
-            let json = changed.iter().map(|(info, before)| LimitJson::new(info, Some(*before))).collect();
-            output::print_json(&LimitsJson { namespace, limits: json })?;
-        }
-        Format::Table => {
-            let row = |(info, before): &(LimitInfo, u64)| {
-                let text = |value| value_text(value, info.unit());
-                [short_name(&info.name), text(*before), text(info.value), usage_text(info)]
-            };
-            output::print_table(["LIMIT", "BEFORE", "NOW", "IN USE"], changed.iter().map(row));
-        }
+    for warning in changed.iter().filter_map(|(info, _)| over_limit_warning(info, namespace)) {
+        print_notice(&warning);
     }
+    let json = changed.iter().map(|(info, before)| LimitJson::new(info, Some(*before))).collect();
+    print_result(args.output.output, &LimitsJson { namespace, limits: json }, || {
+        let row = |(info, before): &(LimitInfo, u64)| {
+            let text = |value| value_text(value, info.unit());
+            [short_name(&info.name), text(*before), text(info.value), usage_text(info)]
+        };
+        output::print_table(["LIMIT", "BEFORE", "NOW", "IN USE"], changed.iter().map(row));
+    })?;
     Ok(Exit::Ok)
 }
 

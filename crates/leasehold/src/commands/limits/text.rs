@@ -37,10 +37,8 @@ pub(super) fn parse_change(text: &str, known: &[LimitInfo]) -> Result<LimitChang
         return Err(format!("{text:?} has no value: expected LIMIT=VALUE, such as leases-max=100000"));
     };
     let (name, value) = (settings::trim_whitespace(name), settings::trim_quotes_and_whitespace(value));
-    let info = known
-        .iter()
-        .find(|info| significant_words(&info.name) == significant_words(name))
-        .ok_or_else(|| unknown_limit_message(name, known))?;
+    let info = known.iter().find(|info| significant_words(&info.name) == significant_words(name));
+    let info = info.ok_or_else(|| unknown_limit_message(name, known))?;
     if value.eq_ignore_ascii_case(RESET_KEYWORD) {
         return Ok(LimitChange { name: info.name.clone(), value: None });
     }
@@ -79,15 +77,11 @@ fn is_number(text: &str) -> bool {
 
 /// Parses a count such as `100000`, `100_000`, `100,000` or `100k`.
 fn parse_count(text: &str) -> Result<u64, String> {
-    let (digits, factor) = match text.strip_suffix(['k', 'K']) {
-        Some(digits) => (digits, 1_000),
-        None => (text, 1),
-    };
-    let invalid = || "is not a whole number; use a value such as 100000 or 100,000".to_owned();
+    let (digits, factor) = text.strip_suffix(['k', 'K']).map_or((text, 1), |digits| (digits, 1_000));
     let groups: Vec<&str> = digits.split(['_', ',', ' ', '\'']).collect();
     let is_grouped = groups.len() == 1 || (groups[0].len() <= 3 && groups[1..].iter().all(|group| group.len() == 3));
     if !is_grouped || !groups.iter().all(|group| is_number(group)) {
-        return Err(invalid());
+        return Err("is not a whole number; use a value such as 100000 or 100,000".to_owned());
     }
     let number = groups.concat().parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
     number.ok_or_else(|| "is too large for any limit".to_owned())
@@ -135,12 +129,8 @@ fn with_thousands_separators(value: u64) -> String {
 
 /// Rewrites a server error that starts with a limit name to use the CLI's names and units.
 pub(super) fn humanize_error(message: &str, known: &[LimitInfo]) -> String {
-    let Some((info, problem)) = known.iter().find_map(|info| {
-        let problem = message.strip_prefix(&info.name)?.strip_prefix(": ")?;
-        Some((info, problem))
-    }) else {
-        return message.to_owned();
-    };
+    let found = known.iter().find_map(|info| Some((info, message.strip_prefix(&info.name)?.strip_prefix(": ")?)));
+    let Some((info, problem)) = found else { return message.to_owned() };
     let word = |word: &str| {
         let number = word.trim_end_matches([':', ',', ';']);
         match number.parse() {

@@ -18,11 +18,8 @@ pub(super) fn for_command(guard: &MultiGuard, client: &ClientArgs) -> Environmen
     variables.push(("LEASEHOLD_DISCOVER", (!client.connection.discover).then(|| "false".to_owned())));
     variables.extend(namespace_variables(&client.namespace));
     // Make paths absolute, because the command may change its working directory.
-    let files = client
-        .connection
-        .credential_env_vars()
-        .into_iter()
-        .filter_map(|(name, path)| Some((name, std::path::absolute(path?).ok()?)));
+    let files = client.connection.credential_env_vars();
+    let files = files.into_iter().filter_map(|(name, path)| Some((name, std::path::absolute(path?).ok()?)));
     variables.extend(files.map(|(name, path)| {
         // Omit pipes: they have already been drained, and reopening a named pipe would block.
         let is_pipe = path.exists() && !path.is_file();

@@ -153,11 +153,10 @@ async fn acquire_locks(client: &Client, job: &mut LockedJob) -> Result<Option<Mu
     if let Some(id) = job.session {
         let session = client.attach_session(id).await?;
         job.ttl = session.ttl();
-        let request = session.locks(locks);
-        let request = match &job.actor {
-            Some(actor) => request.actor(actor.as_str()),
-            None => request,
-        };
+        let mut request = session.locks(locks);
+        if let Some(actor) = &job.actor {
+            request = request.actor(actor.as_str());
+        }
         return send_acquire(client, job, request).await;
     }
     match send_acquire(client, job, client.locks(locks.clone())).await {
@@ -201,11 +200,8 @@ async fn send_acquire<L>(
             let guard = job.wait_reporter(client).report_during(request.acquire_timeout(timeout)).await?;
             if guard.is_none() && !job.is_quiet {
                 let held = first_blocking_lock(client, &job.locks).await;
-                print_notice(&format!(
-                    "leasehold: not acquired within {}: {}",
-                    output::format_duration(timeout),
-                    held_text(&held)
-                ));
+                let timeout = output::format_duration(timeout);
+                print_notice(&format!("leasehold: not acquired within {timeout}: {}", held_text(&held)));
             }
             Ok(guard)
         }
@@ -235,8 +231,8 @@ async fn run_and_release(
             return Ok(Ok(Exit::LockLost));
         }
         CommandOutcome::Exited { code, is_stop_requested } => (Ok(Exit::Code(code)), true, is_stop_requested),
-        CommandOutcome::Signaled { signal, was_received: signal_was_received, is_stop_requested } => {
-            (Err(signal), signal_was_received, is_stop_requested)
+        CommandOutcome::Signaled { signal, was_received, is_stop_requested } => {
+            (Err(signal), was_received, is_stop_requested)
         }
     };
     // If a lock was lost before the command exited, the end of its work was unprotected.

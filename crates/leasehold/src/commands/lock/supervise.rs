@@ -55,9 +55,7 @@ pub(super) async fn supervise(
     held_locks: &HeldLocks<'_>,
     signals: &mut Signals,
 ) -> Result<CommandOutcome, Failure> {
-    let failed = |error: io::Error| {
-        Failure::internal(format!("cannot start the command's supervisor process (reaper): {error}"))
-    };
+    let failed = |error| Failure::internal(format!("cannot start the command's supervisor process (reaper): {error}"));
     // Adopt the reaper's descendants if it dies. Some containers do not permit this.
     let _best_effort = set_child_subreaper(Some(getpid()));
     let mut forwarded_signals = Signals::listen_for_forwarded()?;

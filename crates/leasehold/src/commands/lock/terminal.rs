@@ -56,11 +56,8 @@ impl Terminal {
 
     /// Moves `group` to the foreground, provided that our own group is in the foreground.
     pub(super) fn lend_to(&mut self, group: Pid) {
-        if !self.is_own_group_foreground() {
-            return;
-        }
-        // This fails if the group no longer exists.
-        if tcsetpgrp(&self.file, group).is_ok() {
+        // `tcsetpgrp` fails if the group no longer exists.
+        if self.is_own_group_foreground() && tcsetpgrp(&self.file, group).is_ok() {
             self.lent_to = Some(group);
         }
     }
@@ -68,10 +65,9 @@ impl Terminal {
     /// Moves our own group back to the foreground if the terminal was lent. `restore` also restores the saved terminal
     /// settings, which a killed command cannot do itself.
     pub(super) fn reclaim(&mut self, restore: bool) {
-        if self.lent_to.take().is_none() {
-            return;
+        if self.lent_to.take().is_some() {
+            make_foreground(&self.file, self.own_group, self.saved_settings.as_ref().filter(|_| restore));
         }
-        make_foreground(&self.file, self.own_group, self.saved_settings.as_ref().filter(|_| restore));
     }
 
     /// Decides what to do after the command's group has stopped. If the whole job must stop, this blocks until the job
