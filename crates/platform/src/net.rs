@@ -8,7 +8,7 @@ mod tests;
 mod tls_dial;
 
 use std::fmt;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -39,6 +39,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long sent data may remain unacknowledged. By default, a write to a dead machine takes about 15 minutes to fail.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
+
+type IoPoll<T> = Poll<io::Result<T>>;
 
 fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
@@ -180,18 +182,14 @@ impl Connection {
 
     /// Applies the first-byte timeout to a pending write. A server may write first, but on a TLS port that write blocks
     /// until the client sends something.
-    fn check_timeout_if_pending(
-        &mut self,
-        cx: &mut Context<'_>,
-        written: Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<usize>> {
+    fn check_timeout_if_pending(&mut self, cx: &mut Context<'_>, written: IoPoll<usize>) -> IoPoll<usize> {
         if written.is_pending() { self.poll_first_byte_timeout(cx).map(Err) } else { written }
     }
 
     /// Yields a timeout error if the first byte has not arrived in time.
     fn poll_first_byte_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         match &mut self.first_byte_timer {
-            Some(first_byte_timer) => first_byte_timer.as_mut().poll(cx).map(|()| io::ErrorKind::TimedOut.into()),
+            Some(timer) => timer.as_mut().poll(cx).map(|()| io::ErrorKind::TimedOut.into()),
             None => Poll::Pending,
         }
     }
@@ -204,7 +202,7 @@ impl fmt::Debug for Connection {
 }
 
 impl AsyncRead for Connection {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> IoPoll<()> {
         let read = Pin::new(&mut *self.stream).poll_read(cx, buf);
         if read.is_ready() {
             self.first_byte_timer = None;
@@ -216,24 +214,20 @@ impl AsyncRead for Connection {
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> IoPoll<usize> {
         let written = Pin::new(&mut *self.stream).poll_write(cx, buf);
         self.check_timeout_if_pending(cx, written)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         Pin::new(&mut *self.stream).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         Pin::new(&mut *self.stream).poll_shutdown(cx)
     }
 
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> IoPoll<usize> {
         let written = Pin::new(&mut *self.stream).poll_write_vectored(cx, bufs);
         self.check_timeout_if_pending(cx, written)
     }
@@ -366,13 +360,8 @@ impl fmt::Debug for Dialer {
 impl Default for Dialer {
     fn default() -> Self {
         let hosts = AddressCache::default();
-        Self {
-            dial: Arc::new(TcpDial(hosts.clone())),
-            hosts,
-            is_discovery_disabled: false,
-            prefers_leader: true,
-            token: None,
-        }
+        let dial = Arc::new(TcpDial(hosts.clone()));
+        Self { dial, hosts, is_discovery_disabled: false, prefers_leader: true, token: None }
     }
 }
 
@@ -479,7 +468,7 @@ impl Service<Uri> for Connector {
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> IoPoll<()> {
         Poll::Ready(Ok(()))
     }
 

@@ -138,9 +138,8 @@ impl AddressCache {
             hosts.retain(|_, host| Arc::strong_count(host) > 1);
         }
         let name = name.to_ascii_lowercase();
-        Arc::clone(
-            hosts.entry(name.clone()).or_insert_with(|| Arc::new(Host { name, state: watch::Sender::default() })),
-        )
+        let entry = hosts.entry(name.clone());
+        Arc::clone(entry.or_insert_with(|| Arc::new(Host { name, state: watch::Sender::default() })))
     }
 }
 
@@ -223,23 +222,19 @@ impl Host {
         [others, slow].concat()
     }
 
-    async fn connect_to_any<S, F>(
+    async fn connect_to_any<S, F: Future<Output = io::Result<S>>>(
         &self,
         addresses: &[IpAddr],
         port: u16,
         open: &impl Fn(SocketAddr) -> F,
-    ) -> io::Result<S>
-    where
-        F: Future<Output = io::Result<S>>,
-    {
+    ) -> io::Result<S> {
         let responsive_count = {
             let state = self.state.borrow();
             addresses.iter().filter(|address| !state.slow_addresses.contains(address)).count()
         };
         let primary_count = if responsive_count == 0 { addresses.len() } else { responsive_count };
-        match first_success(addresses, primary_count, CONNECT_ATTEMPT_DELAY, |address| open((*address, port).into()))
-            .await
-        {
+        let attempt = |address: &IpAddr| open((*address, port).into());
+        match first_success(addresses, primary_count, CONNECT_ATTEMPT_DELAY, attempt).await {
             Ok((position, stream)) => {
                 self.state.send_if_modified(|state| {
                     state.slow_addresses.remove(&addresses[position]);

@@ -7,15 +7,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// Returns the first success and its position in `inputs`. The next attempt starts when one fails or `attempt_delay`
 /// after the previous one started. Once the first `primary_count` attempts have all failed, returns the errors so far.
-pub(super) async fn first_success<I, T, E, F>(
+pub(super) async fn first_success<I, T, E, F: Future<Output = Result<T, E>>>(
     inputs: &[I],
     primary_count: usize,
     attempt_delay: Duration,
     attempt: impl Fn(&I) -> F,
-) -> Result<(usize, T), Vec<E>>
-where
-    F: Future<Output = Result<T, E>>,
-{
+) -> Result<(usize, T), Vec<E>> {
     let mut waiting = inputs.iter().enumerate();
     let mut running = FuturesUnordered::new();
     let mut errors = Vec::new();

@@ -1,6 +1,6 @@
 //! Records why a client's connection failed. The HTTP/2 library reports most causes only as "transport error".
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -9,10 +9,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Error};
 
 use super::tls_dial::as_tls_error;
-use super::{ByteStream, Connector, Dial, Dialer};
+use super::{ByteStream, Connector, Dial, Dialer, IoPoll};
 use crate::tls::describe_tls_error;
 
 /// The type of the SETTINGS frame, which an HTTP/2 server sends first. The type is a frame's fourth byte.
@@ -51,11 +51,7 @@ impl Diagnosis {
 
 impl Dialer {
     /// Like [`Self::connect`], but records the cause of a connection failure in `diagnosis`.
-    pub async fn connect_diagnosed(
-        &self,
-        endpoint: &Endpoint,
-        diagnosis: &Diagnosis,
-    ) -> Result<Channel, tonic::transport::Error> {
+    pub async fn connect_diagnosed(&self, endpoint: &Endpoint, diagnosis: &Diagnosis) -> Result<Channel, Error> {
         let dial = DiagnosedDial { dial: Arc::clone(&self.dial), diagnosis: diagnosis.clone() };
         endpoint.connect_with_connector(Connector(Arc::new(dial))).await
     }
@@ -94,7 +90,7 @@ impl DiagnosedStream {
     }
 
     /// Reads the response after a failed write, because it may explain the failure and may not have been read yet.
-    fn diagnose_failed_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn diagnose_failed_write<T>(&mut self, cx: &mut Context<'_>, written: IoPoll<T>) -> IoPoll<T> {
         if self.pending.is_some() && matches!(written, Poll::Ready(Err(_))) {
             let mut response = [0; STATUS_LINE_BYTES_MAX];
             // A broken socket is always readable, but the runtime may not have seen that yet.
@@ -119,7 +115,7 @@ fn classify_first_response(response: &[u8]) -> Option<EarlyFailure> {
 }
 
 impl AsyncRead for DiagnosedStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> IoPoll<()> {
         let start = buf.filled().len();
         let read = ready!(Pin::new(&mut *self.stream).poll_read(cx, buf));
         if self.pending.is_some() {
@@ -135,25 +131,21 @@ impl AsyncRead for DiagnosedStream {
 }
 
 impl AsyncWrite for DiagnosedStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> IoPoll<usize> {
         let written = Pin::new(&mut *self.stream).poll_write(cx, buf);
         self.diagnose_failed_write(cx, written)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         let flushed = Pin::new(&mut *self.stream).poll_flush(cx);
         self.diagnose_failed_write(cx, flushed)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         Pin::new(&mut *self.stream).poll_shutdown(cx)
     }
 
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> IoPoll<usize> {
         let written = Pin::new(&mut *self.stream).poll_write_vectored(cx, bufs);
         self.diagnose_failed_write(cx, written)
     }

@@ -1,9 +1,9 @@
 //! Outgoing TLS connections.
 
-use std::io;
+use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Context;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::port::{Plaintext, Security};
-use super::{ByteStream, Dial, Dialer, boxed_lookup, connect_tcp, host_of};
+use super::{ByteStream, Dial, Dialer, IoPoll, boxed_lookup, connect_tcp, host_of};
 use crate::names::{AddressCache, parse_ip_literal};
 use crate::tls::{ClientTls, NodeTls, VerifiedChain, describe_tls_error};
 
@@ -37,15 +37,8 @@ impl Dialer {
     #[must_use]
     pub fn between_peers(security: &Security) -> Self {
         let hosts = AddressCache::default();
-        Self {
-            dial: Arc::new(PeerDial {
-                security: security.clone(),
-                hosts: hosts.clone(),
-                secrets: security.tls.secrets(),
-            }),
-            hosts,
-            ..Self::default()
-        }
+        let dial = PeerDial { security: security.clone(), hosts: hosts.clone(), secrets: security.tls.secrets() };
+        Self { dial: Arc::new(dial), hosts, ..Self::default() }
     }
 }
 
@@ -80,7 +73,7 @@ struct FailingDial(String);
 
 impl Dial for FailingDial {
     fn dial(&self, _: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let error = io::Error::new(io::ErrorKind::InvalidInput, self.0.clone());
+        let error = io::Error::new(ErrorKind::InvalidInput, self.0.clone());
         async move { Err(error) }.boxed()
     }
 
@@ -164,35 +157,31 @@ impl PeerStream {
 /// Returns an error if the remote side presented a node certificate that is no longer trusted.
 pub(super) fn ensure_still_trusted(tls: &NodeTls, verified_chain: Option<&mut VerifiedChain>) -> io::Result<()> {
     let is_trusted = verified_chain.is_none_or(|verified_chain| tls.is_still_trusted(verified_chain));
-    let untrusted = || io::Error::new(io::ErrorKind::PermissionDenied, "peer certificate is no longer trusted");
+    let untrusted = || io::Error::new(ErrorKind::PermissionDenied, "peer certificate is no longer trusted");
     is_trusted.then_some(()).ok_or_else(untrusted)
 }
 
 impl AsyncRead for PeerStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> IoPoll<()> {
         // In TLS 1.3, the other node rejects our certificate after our handshake has completed.
         self.stream()?.poll_read(cx, buf).map_err(reword_tls_error)
     }
 }
 
 impl AsyncWrite for PeerStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> IoPoll<usize> {
         self.stream()?.poll_write(cx, buf)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> IoPoll<usize> {
         self.stream()?.poll_write_vectored(cx, bufs)
     }
 
@@ -209,10 +198,7 @@ pub(super) fn as_tls_error(error: &io::Error) -> Option<&rustls::Error> {
 fn is_non_tls_server(error: &io::Error) -> bool {
     match as_tls_error(error) {
         Some(error) => matches!(error, rustls::Error::InvalidMessage(_)),
-        None => matches!(
-            error.kind(),
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
-        ),
+        None => matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),
     }
 }
 

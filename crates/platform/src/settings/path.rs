@@ -60,6 +60,7 @@ pub fn check_path(path: &Path) -> Result<(), InvalidPath> {
     // A path that is not UTF-8 was not typed by hand.
     let Some(text) = path.to_str() else { return Ok(()) };
     let intended = trim_quotes_and_whitespace(text);
+    let has_outer_quote = text.starts_with(['"', '\'', '“', '‘', '„']) || text.ends_with(['"', '\'']);
     let kind = if let Some(credential) = CredentialKind::find_in_path(path) {
         InvalidPathKind::Credential(credential)
     } else if text.is_empty() {
@@ -68,10 +69,7 @@ pub fn check_path(path: &Path) -> Result<(), InvalidPath> {
         InvalidPathKind::UnexpandedTilde
     } else if text.contains('$') {
         InvalidPathKind::UnexpandedVariable
-    } else if trim_whitespace(text) != text
-        || text.starts_with(['"', '\'', '“', '‘', '„'])
-        || text.ends_with(['"', '\''])
-    {
+    } else if trim_whitespace(text) != text || has_outer_quote {
         InvalidPathKind::QuotesOrWhitespace(intended.to_owned())
     } else if let Some(hidden) = find_invisible_char(text) {
         InvalidPathKind::InvisibleChar(hidden)

@@ -91,13 +91,8 @@ impl CertificateIssuer {
         extra_names: Vec<String>,
     ) -> Result<Self, rcgen::Error> {
         let issuer = Issuer::new(ca_params(secret), secret.key_pair()?);
-        Ok(Self {
-            provider,
-            issuer,
-            key: KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?,
-            extra_names,
-            cache: Mutex::default(),
-        })
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        Ok(Self { provider, issuer, key, extra_names, cache: Mutex::default() })
     }
 
     /// Adds a local address to all future certificates. A client that dials an IP address sends no SNI, so certificates

@@ -28,10 +28,8 @@ pub(super) fn describe_certificate_error(problem: &CertificateError) -> String {
             format_time_between(*not_after, *time)
         ),
         CertificateError::NotValidYetContext { time, not_before } => {
-            format!(
-                "is not valid for another {}: check this machine's clock (`date`)",
-                format_time_between(*time, *not_before)
-            )
+            let remaining = format_time_between(*time, *not_before);
+            format!("is not valid for another {remaining}: check this machine's clock (`date`)")
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: Vec<&str> = presented.iter().map(|name| unwrap_debug_name(name)).collect();

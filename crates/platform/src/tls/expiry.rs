@@ -21,8 +21,7 @@ pub(super) fn parse_not_after(certificate: &[u8]) -> Option<u64> {
 
 /// Returns the tag and contents of the first DER element, and the remaining bytes.
 fn split_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (tag, rest) = der.split_first()?;
-    let (length, rest) = rest.split_first()?;
+    let [tag, length, rest @ ..] = der else { return None };
     let (length, rest) = match length {
         0..0x80 => (usize::from(*length), rest),
         _ => {

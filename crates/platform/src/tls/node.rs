@@ -138,10 +138,8 @@ impl NodeTls {
         }
         loaded.last_read_secs = now;
         let found = self.0.source.read().and_then(|content| {
-            let changed = content.filter(|content| *content != loaded.material);
-            changed
-                .map(|content| Ok((self.0.source.build_configs(&content, &self.0.extra_names)?, content)))
-                .transpose()
+            let Some(content) = content.filter(|content| *content != loaded.material) else { return Ok(None) };
+            Ok(Some((self.0.source.build_configs(&content, &self.0.extra_names)?, content)))
         });
         // The files may be inconsistent while they are being replaced. Keep the old configuration in that case.
         let last_error = match found {
@@ -170,7 +168,7 @@ impl NodeTls {
     /// Verifies the remote side's certificates. Returns `None` unless they identify a node.
     pub(crate) fn verify_node_chain(&self, certificates: &[CertificateDer<'_>]) -> Option<VerifiedChain> {
         let generation = self.0.generation.load(Ordering::Acquire);
-        let is_node = !certificates.is_empty() && self.configs().is_node_chain(certificates);
+        let is_node = !certificates.is_empty() && self.configs().node_verifier.is_node_chain(certificates);
         let certificates = certificates.iter().map(|certificate| certificate.clone().into_owned());
         is_node.then(|| VerifiedChain { certificates: certificates.collect(), generation })
     }
@@ -180,7 +178,7 @@ impl NodeTls {
         let generation = self.0.generation.load(Ordering::Acquire);
         if chain.generation != generation {
             chain.generation = generation;
-            return self.0.loaded.lock().configs.is_node_chain(&chain.certificates);
+            return self.0.loaded.lock().configs.node_verifier.is_node_chain(&chain.certificates);
         }
         true
     }
@@ -248,13 +246,10 @@ impl TlsConfigs {
             let config = config.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients);
             let mut config = config.with_cert_resolver(Arc::clone(&server));
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-            Ok::<_, rustls::Error>(Arc::new(config))
+            Ok::<_, rustls::Error>(config)
         };
         let node_verifier = Arc::new(PeerVerifier::new(verifier())?);
-        let peers = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
-        let peers = peers.with_client_cert_verifier(node_verifier.clone());
-        let mut peers = peers.with_cert_resolver(Arc::clone(&server));
-        peers.alpn_protocols = vec![b"h2".to_vec()];
+        let mut peers = port(&["h2"], node_verifier.clone())?;
         // Disable session resumption, which would let a node that is no longer trusted skip verification.
         peers.session_storage = Arc::new(NoServerSessionStorage {});
         peers.send_tls13_tickets = 0;
@@ -267,21 +262,16 @@ impl TlsConfigs {
         Ok(Self {
             // Advertise HTTP/2 through ALPN, so that clients that offer both HTTP versions choose it. Some clients
             // reject a server that does not negotiate ALPN.
-            grpc: port(&["h2"], Arc::new(OptionalClientVerifier(Arc::clone(&node_verifier))))?,
+            grpc: Arc::new(port(&["h2"], Arc::new(OptionalClientVerifier(Arc::clone(&node_verifier))))?),
             // No client certificates: a browser would prompt for one, and then also send it on cross-site requests.
-            http: port(&["http/1.1"], WebPkiClientVerifier::no_client_auth())?,
-            redis: port(&[], WebPkiClientVerifier::no_client_auth())?,
+            http: Arc::new(port(&["http/1.1"], WebPkiClientVerifier::no_client_auth())?),
+            redis: Arc::new(port(&[], WebPkiClientVerifier::no_client_auth())?),
             peer_server: Arc::new(peers),
             peer_client: Arc::new(peer_client),
             node_verifier,
             issuer: None,
             expires_at_secs: None,
         })
-    }
-
-    /// Returns whether the chain identifies a node. The handshake must already have proven possession of the key.
-    pub(crate) fn is_node_chain(&self, certificates: &[CertificateDer<'_>]) -> bool {
-        self.node_verifier.is_node_chain(certificates)
     }
 
     /// Returns the configuration for a connection accepted on the local address `address`.

@@ -72,10 +72,9 @@ impl ClusterSecret {
             return Err(format!("is not a cluster secret: expected the output of `leasehold secret` ({PREFIX}...)"));
         };
         let corrupt = || {
+            let (expected, actual) = (PREFIX.len() + KEY_BYTES / 3 * 4, line.len());
             format!(
-                "is corrupt or truncated (a secret has {} characters, this one has {}): copy it again",
-                PREFIX.len() + KEY_BYTES / 3 * 4,
-                line.len()
+                "is corrupt or truncated (a secret has {expected} characters, this one has {actual}): copy it again"
             )
         };
         let key = URL_SAFE_NO_PAD.decode(text).ok().and_then(|key| key.try_into().ok()).ok_or_else(corrupt)?;
@@ -124,11 +123,8 @@ pub fn parse_secrets(text: &str) -> Result<Vec<ClusterSecret>, String> {
         if line.starts_with("-----BEGIN") {
             return Err("contains a PEM certificate or key: use --tls-ca, --tls-cert or --tls-key instead".to_owned());
         }
-        for part in split_concatenated_secrets(line)
-            .into_iter()
-            .map(settings::trim_quotes_and_whitespace)
-            .filter(|part| !part.is_empty())
-        {
+        let parts = split_concatenated_secrets(line).into_iter().map(settings::trim_quotes_and_whitespace);
+        for part in parts.filter(|part| !part.is_empty()) {
             secrets.push(ClusterSecret::from_line(part).map_err(|reason| format!("line {number} {reason}"))?);
         }
     }

@@ -15,6 +15,10 @@ use super::certificates::CA_NAME_PREFIX;
 /// The highest node number. A certificate from a custom CA identifies a node if it has the name `node-N`.
 const NODE_NUMBER_MAX: u64 = 1_023;
 
+type ChainResult = Result<ClientCertVerified, Error>;
+type Signature = DigitallySignedStruct;
+type SignatureResult = Result<HandshakeSignatureValid, Error>;
+
 /// The name that a certificate must have, in addition to being signed by a trusted CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NamePolicy {
@@ -105,22 +109,12 @@ impl ServerCertVerifier for CertificateVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+    fn verify_tls12_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signed: &Signature) -> SignatureResult {
+        verify_tls12_signature(message, leaf, signed, &self.provider.signature_verification_algorithms)
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+    fn verify_tls13_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signed: &Signature) -> SignatureResult {
+        verify_tls13_signature(message, leaf, signed, &self.provider.signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -137,12 +131,12 @@ pub(super) struct PeerVerifier {
 
 impl PeerVerifier {
     pub(super) fn new(verifier: CertificateVerifier) -> Result<Self, Error> {
-        let chain_verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&verifier.roots), Arc::clone(&verifier.provider))
-                .build();
+        let (roots, provider) = (Arc::clone(&verifier.roots), Arc::clone(&verifier.provider));
+        let chain_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
         Ok(Self { chain_verifier: chain_verifier.map_err(|error| Error::General(error.to_string()))?, verifier })
     }
 
+    /// Returns whether the chain identifies a node. The handshake must already have proven possession of the key.
     pub(super) fn is_node_chain(&self, certificates: &[CertificateDer<'_>]) -> bool {
         let [end_entity, intermediates @ ..] = certificates else { return false };
         self.verify_client_cert(end_entity, intermediates, UnixTime::now()).is_ok()
@@ -154,37 +148,21 @@ impl ClientCertVerifier for PeerVerifier {
         self.chain_verifier.root_hint_subjects()
     }
 
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let verified =
-            self.chain_verifier.verify_client_cert(end_entity, intermediates, self.verifier.fixed_time.unwrap_or(now));
-        let verified = verified.map_err(|error| self.verifier.explain_unknown_issuer(error, end_entity))?;
+    fn verify_client_cert(&self, leaf: &CertificateDer<'_>, rest: &[CertificateDer<'_>], now: UnixTime) -> ChainResult {
+        let verified = self.chain_verifier.verify_client_cert(leaf, rest, self.verifier.fixed_time.unwrap_or(now));
+        let verified = verified.map_err(|error| self.verifier.explain_unknown_issuer(error, leaf))?;
         if self.verifier.name_policy == NamePolicy::AnyNode {
-            CertificateVerifier::verify_node_name(&ParsedCertificate::try_from(end_entity)?)?;
+            CertificateVerifier::verify_node_name(&ParsedCertificate::try_from(leaf)?)?;
         }
         Ok(verified)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain_verifier.verify_tls12_signature(message, certificate, signed)
+    fn verify_tls12_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signed: &Signature) -> SignatureResult {
+        self.chain_verifier.verify_tls12_signature(message, leaf, signed)
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain_verifier.verify_tls13_signature(message, certificate, signed)
+    fn verify_tls13_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signed: &Signature) -> SignatureResult {
+        self.chain_verifier.verify_tls13_signature(message, leaf, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -207,31 +185,16 @@ impl ClientCertVerifier for OptionalClientVerifier {
         self.0.root_hint_subjects()
     }
 
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
+    fn verify_client_cert(&self, _: &CertificateDer<'_>, _: &[CertificateDer<'_>], _: UnixTime) -> ChainResult {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signed)
+    fn verify_tls12_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signed: &Signature) -> SignatureResult {
+        self.0.verify_tls12_signature(message, leaf, signed)
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signed)
+    fn verify_tls13_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signed: &Signature) -> SignatureResult {
+        self.0.verify_tls13_signature(message, leaf, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

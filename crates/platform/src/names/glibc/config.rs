@@ -31,13 +31,9 @@ impl ResolverConfig {
     pub(super) fn read() -> Self {
         let hostname = nix::unistd::gethostname().unwrap_or_default();
         let (domains, options) = (env::var("LOCALDOMAIN").ok(), env::var("RES_OPTIONS").unwrap_or_default());
+        let resolv_conf = read_or_empty("/etc/resolv.conf");
         Self {
-            resolv_conf: ResolvConf::parse(
-                &read_or_empty("/etc/resolv.conf"),
-                &hostname.to_string_lossy(),
-                domains,
-                &options,
-            ),
+            resolv_conf: ResolvConf::parse(&resolv_conf, &hostname.to_string_lossy(), domains, &options),
             hosts_file: read_or_empty("/etc/hosts"),
             allows_multiple_addresses: read_multi_option(),
             dns_first: is_dns_before_files(),
