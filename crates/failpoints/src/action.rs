@@ -82,9 +82,7 @@ fn parse_action(word: &str) -> Result<Option<Action>, String> {
                 format!("{word}: a delay is written delay(250ms), and is at most {} ms", DELAY_MAX.as_millis())
             })?)
         }
-        _ => {
-            return Err(format!("{word}: none of off, abort, error(EIO), error(ENOSPC), delay(Nms), pause, skip"));
-        }
+        _ => return Err(format!("{word}: none of off, abort, error(EIO), error(ENOSPC), delay(Nms), pause, skip")),
     }))
 }
 

@@ -186,15 +186,9 @@ pub const fn index_of(name: &str, kind: Kind) -> usize {
 }
 
 const fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
-    if a.len() != b.len() {
-        return false;
-    }
     let mut index = 0;
-    while index < a.len() {
-        if a[index] != b[index] {
-            return false;
-        }
+    while index < a.len() && index < b.len() && a[index] == b[index] {
         index += 1;
     }
-    true
+    index == a.len() && index == b.len()
 }

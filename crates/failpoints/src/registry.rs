@@ -70,13 +70,8 @@ enum HitOutcome {
 
 impl FailpointState {
     const fn new() -> Self {
-        let plan_state = PlanState { plan: None, hits_since_set: 0, fired: 0, paused: 0, version: 0 };
-        Self {
-            hits: AtomicU64::new(0),
-            is_armed: AtomicBool::new(false),
-            plan_state: Mutex::new(plan_state),
-            plan_changed: Condvar::new(),
-        }
+        let plan_state = Mutex::new(PlanState { plan: None, hits_since_set: 0, fired: 0, paused: 0, version: 0 });
+        Self { hits: AtomicU64::new(0), is_armed: AtomicBool::new(false), plan_state, plan_changed: Condvar::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, PlanState> {
@@ -84,9 +79,8 @@ impl FailpointState {
     }
 
     fn set(&self, plan: Option<Plan>) {
-        let mut plan_state = self.lock();
-        *plan_state =
-            PlanState { plan, hits_since_set: 0, fired: 0, paused: plan_state.paused, version: plan_state.version + 1 };
+        let mut state = self.lock();
+        *state = PlanState { plan, hits_since_set: 0, fired: 0, paused: state.paused, version: state.version + 1 };
         self.is_armed.store(plan.is_some(), Ordering::Release);
         self.plan_changed.notify_all();
     }
@@ -98,10 +92,8 @@ impl FailpointState {
         plan_state.paused += 1;
         let mut plan_state = match time {
             Some(time) => {
-                self.plan_changed
-                    .wait_timeout_while(plan_state, time, is_unchanged)
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .0
+                let waited = self.plan_changed.wait_timeout_while(plan_state, time, is_unchanged);
+                waited.unwrap_or_else(PoisonError::into_inner).0
             }
             None => self.plan_changed.wait_while(plan_state, is_unchanged).unwrap_or_else(PoisonError::into_inner),
         };
@@ -179,10 +171,8 @@ pub fn hit_plain(index: usize) {
 
 /// Sets the action of a failpoint. Resets its `fired` count but not its `hits` count.
 pub fn set(name: &str, action: &str) -> Result<(), SetError> {
-    let index = POINTS
-        .iter()
-        .position(|point| point.name == name)
-        .ok_or_else(|| SetError::UnknownFailpoint(name.to_owned()))?;
+    let index = POINTS.iter().position(|point| point.name == name);
+    let index = index.ok_or_else(|| SetError::UnknownFailpoint(name.to_owned()))?;
     let plan = Plan::parse(action).map_err(SetError::InvalidAction)?;
     let point = &POINTS[index];
     if plan.is_some_and(|plan| !plan.action.is_allowed_for(point.kind)) {
@@ -217,9 +207,8 @@ pub fn list() -> Vec<Status> {
 pub fn arm_from_environment() -> Result<(), SetError> {
     let Ok(text) = std::env::var(ENV_VAR) else { return Ok(()) };
     for part in text.split(';').filter(|part| !part.is_empty()) {
-        let (name, action) = part
-            .split_once('=')
-            .ok_or_else(|| SetError::InvalidAction(format!("{ENV_VAR}: {part}: NAME=ACTION is what is needed")))?;
+        let invalid = || SetError::InvalidAction(format!("{ENV_VAR}: {part}: NAME=ACTION is what is needed"));
+        let (name, action) = part.split_once('=').ok_or_else(invalid)?;
         set(name.trim(), action)?;
     }
     Ok(())
