@@ -22,18 +22,9 @@ pub struct SessionJson<'a> {
 
 impl<'a> From<&'a SessionInfo> for SessionJson<'a> {
     fn from(info: &'a SessionInfo) -> Self {
-        let SessionInfo { session, namespace, owner, metadata, ttl_ms, left_ms, open_ms, .. } = info;
-        Self {
-            session,
-            namespace,
-            owner,
-            metadata,
-            ttl_ms: *ttl_ms,
-            left_ms: *left_ms,
-            open_ms: *open_ms,
-            grants: info.grants.iter().map(Into::into).collect(),
-            grant_count: info.grant_count,
-            wait_count: info.wait_count,
-        }
+        let &SessionInfo { ttl_ms, left_ms, open_ms, grant_count, wait_count, .. } = info;
+        let SessionInfo { session, namespace, owner, metadata, .. } = info;
+        let grants = info.grants.iter().map(Into::into).collect();
+        Self { session, namespace, owner, metadata, ttl_ms, left_ms, open_ms, grants, grant_count, wait_count }
     }
 }
