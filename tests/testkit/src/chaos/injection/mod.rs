@@ -117,6 +117,9 @@ impl OngoingFault {
                 None => Ok(()),
             },
             (FaultScope::Clocks, Victim::Node(id)) => {
+                if self.step.fault == ChaosFault::WallStrobe {
+                    self.state = FaultState::Periodic(0);
+                }
                 clocks::inject(testbed, self.step.fault, id, random, &mut self.notes)
             }
             (_, victim) => self.apply_process_fault(testbed, victim, random).await,
