@@ -29,17 +29,11 @@ pub(crate) fn cargo_command() -> std::process::Command {
 /// timeout) and the elapsed time.
 pub(crate) async fn run_with_timeout(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Duration)> {
     let started = Moment::now();
-    let mut child = command
-        .stdin(std::process::Stdio::null())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .with_context(|| format!("{} does not start", command.as_std().get_program().display()))?;
+    command.stdin(std::process::Stdio::null()).process_group(0).kill_on_drop(true);
+    let spawned = command.spawn();
+    let mut child = spawned.with_context(|| format!("{} does not start", command.as_std().get_program().display()))?;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    let status = match tokio::time::timeout(limit, child.wait()).await {
-        Ok(status) => Some(status?),
-        Err(_) => None,
-    };
+    let status = tokio::time::timeout(limit, child.wait()).await.ok().transpose()?;
     let elapsed = started.elapsed();
     if let Some(group) = group {
         // This usually fails because the group is already empty.

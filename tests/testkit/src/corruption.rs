@@ -58,9 +58,8 @@ impl Corruption {
 
     /// Corrupts a file in a stopped node's data directory, at a position determined by `seed`. Returns the file's path.
     pub fn inject(self, data_dir: &Path, data_file: DataFile, seed: u64) -> Result<PathBuf> {
-        let file = data_file
-            .locate(data_dir)
-            .with_context(|| format!("there is no {data_file:?} in {}", data_dir.display()))?;
+        let missing = || format!("there is no {data_file:?} in {}", data_dir.display());
+        let file = data_file.locate(data_dir).with_context(missing)?;
         self.inject_into_file(&file, seed)?;
         Ok(file)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -92,14 +92,11 @@ impl FailpointClient {
         let mut response = Vec::new();
         stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
         let response = String::from_utf8_lossy(&response).into_owned();
-        let Some((head, body)) = response.split_once("\r\n\r\n") else {
-            bail!("{method} {path}: no whole answer: {response}")
-        };
+        let parts = response.split_once("\r\n\r\n");
+        let (head, body) = parts.with_context(|| format!("{method} {path}: no whole answer: {response}"))?;
         let status = head.lines().next().unwrap_or_default();
-        ensure!(
-            status.split(' ').nth(1).is_some_and(|code| code.starts_with('2')),
-            "{method} {path}: {status}: {body}"
-        );
+        let is_success = status.split(' ').nth(1).is_some_and(|code| code.starts_with('2'));
+        ensure!(is_success, "{method} {path}: {status}: {body}");
         Ok(body.to_owned())
     }
 }

@@ -1,6 +1,7 @@
 //! C1: every node applies the same entries with the same outcomes, and the reference model produces those outcomes too.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
 use super::facts::Facts;
 use super::report::{Invariant::C1, Report};
@@ -16,9 +17,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             });
             last = Some(entry.index);
             let (node, other) = *first.entry(entry.index).or_insert((log.node, entry));
-            let difference = describe_difference(other, entry);
-            report.check(C1, difference.is_none(), || {
-                let difference = difference.unwrap_or_default();
+            report.check_none(C1, describe_difference(other, entry), |difference| {
                 format!("index {}: nodes {node} and {} differ in {difference}", entry.index, log.node)
             });
         }
@@ -35,8 +34,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 
 /// Describes the first difference between two nodes' entries at the same index.
 fn describe_difference(a: &DumpEntry, b: &DumpEntry) -> Option<String> {
-    let describe =
-        |field: &str, a: &dyn std::fmt::Debug, b: &dyn std::fmt::Debug| Some(format!("{field}: {a:?} and {b:?}"));
+    let describe = |field: &str, a: &dyn Debug, b: &dyn Debug| Some(format!("{field}: {a:?} and {b:?}"));
     if (a.term, a.leader) != (b.term, b.leader) {
         return describe("leader id", &(a.term, a.leader), &(b.term, b.leader));
     }

@@ -10,23 +10,18 @@ use leasehold_state_machine::RequestId;
 use super::facts::Facts;
 use super::report::{Invariant::C2, Report};
 use crate::clock::Moment;
-use crate::history::Call;
+use crate::history::{Call, Record};
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     for (token, token_history) in &facts.tokens {
-        let mut requests: Vec<Option<RequestId>> = token_history
-            .acquires
-            .iter()
-            .map(|record| record.as_grant().and_then(|(acquire, ..)| acquire.request))
-            .collect();
+        let acquires = &token_history.acquires;
+        let mut requests: Vec<Option<RequestId>> = acquires.iter().map(|record| record.granted_request()).collect();
         requests.sort_unstable();
         let distinct = requests.windows(2).all(|pair| pair[0] == pair[1] && pair[0].is_some());
         report.check(C2, distinct, || {
-            let recipients: Vec<String> = token_history
-                .acquires
-                .iter()
-                .map(|record| format!("worker {} on {} at {}", record.worker, record.lock, record.sent_at()))
-                .collect();
+            let describe =
+                |record: &&Record| format!("worker {} on {} at {}", record.worker, record.lock, record.sent_at());
+            let recipients: Vec<String> = acquires.iter().map(describe).collect();
             format!("token {token} was given out twice: to {}", recipients.join(", and to "))
         });
     }
@@ -61,14 +56,11 @@ fn check_order(facts: &Facts<'_>, report: &mut Report) {
     }
     // Iterate in descending token order, tracking the earliest response among the higher tokens.
     let mut earliest: Option<(Moment, u64)> = None;
-    for (token, record) in
-        facts.tokens.iter().rev().filter_map(|(token, token_history)| Some((*token, token_history.acquire()?)))
-    {
-        let request = record.as_grant().and_then(|(acquire, ..)| acquire.request);
+    for (token, record) in facts.acquires().rev() {
+        let request = record.granted_request();
         let requested_at = request.and_then(|request| first_sends.get(&request).copied()).unwrap_or(record.invoked_at);
         let violation = earliest.filter(|(responded_at, _)| *responded_at < requested_at);
-        report.check(C2, violation.is_none(), || {
-            let (responded_at, greater) = violation.unwrap_or_default();
+        report.check_none(C2, violation, |(responded_at, greater)| {
             format!(
                 "token {greater} was answered at {responded_at}, the smaller token {token} was asked for only at {requested_at}"
             )

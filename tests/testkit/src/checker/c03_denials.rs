@@ -10,52 +10,33 @@ use leasehold_state_machine::{Mode, RequestId};
 
 use super::entry_times::LatestApplyTimes;
 use super::facts::{Facts, TokenHistory};
+use super::intervals::BusyIntervals;
 use super::replay::RequestEnd;
 use super::report::{Invariant::C3, Report};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record, Response};
 
-/// An interval during which a lock may have been unavailable to other clients.
-type BusyInterval = (Moment, Moment);
-
 const FOREVER: Moment = Moment(u64::MAX);
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
-    let mut busy = busy_intervals(facts);
-    for intervals in busy.values_mut() {
-        intervals.sort_unstable();
-        // Replace each end with the running maximum, so that one binary search finds any overlap.
-        let mut last = Moment::default();
-        for (_, end) in intervals.iter_mut() {
-            last = last.max(*end);
-            *end = last;
-        }
-    }
+    let busy = busy_intervals(facts);
     for record in facts.records {
-        let (Call::Acquire(acquire), Response::Held, Some(completed_at)) =
-            (&record.call, &record.response, record.completed_at)
-        else {
-            continue;
-        };
+        let (Call::Acquire(acquire), Response::Held) = (&record.call, &record.response) else { continue };
+        let Record { lock, invoked_at, completed_at: Some(completed_at), .. } = record else { continue };
         // A multi-lock request may have been denied because of one of its other locks.
         if acquire.lock_count > 1 {
             continue;
         }
-        let lock_intervals = busy.get(&*record.lock).map_or(&[][..], Vec::as_slice);
-        let begun = lock_intervals.partition_point(|(begin, _)| *begin <= completed_at);
-        let held = begun.checked_sub(1).is_some_and(|last| lock_intervals[last].1 >= record.invoked_at);
+        let held = busy.get(&**lock).is_some_and(|intervals| intervals.overlaps(*invoked_at, *completed_at));
         report.check(C3, held, || {
-            format!(
-                "{}: a try from {} to {completed_at} was told held, and nobody held it then",
-                record.lock, record.invoked_at
-            )
+            format!("{lock}: a try from {invoked_at} to {completed_at} was told held, and nobody held it then")
         });
     }
 }
 
-fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<BusyInterval>> {
+fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
     let superseded = superseded_times(facts);
-    let (cancelled, request_ends) = (cancel_times(facts), request_end_times(facts));
+    let (cancelled, request_ends) = (facts.cancel_times(), request_end_times(facts));
     // If the client never received the outcome, take the end of the request from the log.
     let unobserved_end = |acquire: &Acquire| match (&request_ends, acquire.request) {
         (Some(request_ends), Some(request)) => request_ends.get(&request).map(|(end, may_delay)| {
@@ -68,13 +49,12 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<BusyInterval>>
         _ if acquire.replaces.is_some() || acquire.lock_delay_ms > 0 => Some(FOREVER),
         (_, request) => request.and_then(|request| cancelled.get(&request).copied()).or(Some(FOREVER)),
     };
-    let mut busy: BTreeMap<&str, Vec<BusyInterval>> = BTreeMap::new();
+    let mut busy: BTreeMap<&str, Vec<(Moment, Moment)>> = BTreeMap::new();
     for record in facts.records {
         let Call::Acquire(acquire) = &record.call else { continue };
         let end = match &record.response {
             Response::Granted { token, .. } => {
-                let ended =
-                    facts.tokens.get(token).map_or(FOREVER, |token_history| latest_release_time(facts, token_history));
+                let ended = facts.tokens.get(token).map_or(FOREVER, |history| latest_release_time(facts, history));
                 let ended = if acquire.lock_delay_ms > 0 { FOREVER } else { ended };
                 Some(ended.min(superseded.get(token).copied().unwrap_or(FOREVER)))
             }
@@ -88,7 +68,7 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<BusyInterval>>
             busy.entry(&record.lock).or_default().push((record.invoked_at, end));
         }
     }
-    busy
+    busy.into_iter().map(|(lock, intervals)| (lock, BusyIntervals::new(intervals))).collect()
 }
 
 /// Returns the time by which a grant had definitely ended, based on the responses to its holder's calls and to
@@ -111,11 +91,10 @@ fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> M
 fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     let mut earliest: BTreeMap<&str, Moment> = BTreeMap::new();
     let mut superseded = BTreeMap::new();
-    for (token, token_history) in facts.tokens.iter().rev() {
-        let Some(record) = token_history.acquire() else { continue };
+    for (token, record) in facts.acquires().rev() {
         let Some((Acquire { mode, .. }, ..)) = record.as_grant() else { continue };
         if let Some(at) = earliest.get(&*record.lock) {
-            superseded.insert(*token, *at);
+            superseded.insert(token, *at);
         }
         if let (Mode::Exclusive, Some(completed_at)) = (mode, record.completed_at) {
             let at = earliest.entry(&record.lock).or_insert(completed_at);
@@ -125,29 +104,14 @@ fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     superseded
 }
 
-/// Returns, per request, the time by which its wait or grant had definitely ended because its cancel had completed.
-fn cancel_times(facts: &Facts<'_>) -> BTreeMap<RequestId, Moment> {
-    let cancel_time = |record: &Record| match (&record.call, &record.response, record.completed_at) {
-        (Call::Cancel(request), Response::Cancelled, Some(completed_at)) => Some((*request, completed_at)),
-        _ => None,
-    };
-    facts.records.iter().filter_map(cancel_time).collect()
-}
-
 /// Returns, per request, the time by which the log shows it neither waiting nor holding, and whether a lock delay may
 /// follow. A request that is missing from the map never blocked another. Returns `None` if there is no replayed log.
 fn request_end_times(facts: &Facts<'_>) -> Option<BTreeMap<RequestId, (Moment, bool)>> {
     let replay = facts.replay.as_ref()?;
     let apply_times = LatestApplyTimes::from_facts(facts);
-    let end =
-        |request_end: RequestEnd| request_end.index.and_then(|index| apply_times.latest(index)).unwrap_or(FOREVER);
-    Some(
-        replay
-            .request_ends()
-            .into_iter()
-            .map(|(request, request_end)| (request, (end(request_end), request_end.may_start_lock_delay)))
-            .collect(),
-    )
+    let end_time = |end: RequestEnd| end.index.and_then(|index| apply_times.latest(index)).unwrap_or(FOREVER);
+    let ends = replay.request_ends().into_iter();
+    Some(ends.map(|(request, end)| (request, (end_time(end), end.may_start_lock_delay))).collect())
 }
 
 #[cfg(test)]

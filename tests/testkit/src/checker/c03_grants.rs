@@ -3,25 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Facts, TokenHistory};
+use super::facts::Facts;
 use super::report::{Invariant::C3, Report};
 use crate::history::Record;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut locks: BTreeMap<&str, Vec<(u64, &Record)>> = BTreeMap::new();
-    for (token, acquire) in
-        facts.tokens.iter().filter_map(|(token, token_history)| Some((*token, TokenHistory::acquire(token_history)?)))
-    {
+    for (token, acquire) in facts.acquires() {
         locks.entry(&acquire.lock).or_default().push((token, acquire));
     }
     for (lock, grants) in locks {
         // Iterate in descending token order, tracking the earliest completion among the higher tokens.
         let mut earliest: Option<(u64, &Record)> = None;
         for (token, acquire) in grants.into_iter().rev() {
-            let violation =
-                earliest.filter(|(_, later)| later.completed_at.is_some_and(|done| done < acquire.invoked_at));
-            report.check(C3, violation.is_none(), || {
-                let (greater, later) = violation.unwrap_or((token, acquire));
+            let is_too_early = |later: &Record| later.completed_at.is_some_and(|done| done < acquire.invoked_at);
+            report.check_none(C3, earliest.filter(|(_, later)| is_too_early(later)), |(greater, later)| {
                 format!(
                     "{lock}: token {greater} was answered at {}, the smaller token {token} was asked for only at {}",
                     later.completed_at.unwrap_or_default(),

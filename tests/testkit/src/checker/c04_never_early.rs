@@ -159,21 +159,14 @@ fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
         let own = observed_grant(*token, token_history);
         let mode = own.map_or(Mode::Exclusive, |(_, grant)| grant.acquire.mode);
         let forced_at = force_release_time(facts, *token, token_history);
-        for assumption in token_history
-            .held_assumptions
-            .iter()
-            .filter(|assumption| forced_at.is_none_or(|forced_at| assumption.invoked_at < forced_at))
-        {
-            let modes = earliest
-                .get(&*assumption.lock)
-                .into_iter()
-                .flatten()
-                .filter(|(other, _)| !are_compatible(**other, mode));
-            let later = modes.flat_map(|(_, later)| later).filter(|later| later.acquire.replaces != Some(*token));
-            let later =
-                later.filter(|later| later.granted_by < assumption.invoked_at).min_by_key(|later| later.granted_by);
-            report.check(C4, later.is_none(), || {
-                let (other, granted) = later.map_or((0, Moment::default()), |later| (later.token, later.granted_by));
+        let is_before_force_release = |record: &&&Record| forced_at.is_none_or(|at| record.invoked_at < at);
+        for assumption in token_history.held_assumptions.iter().filter(is_before_force_release) {
+            let modes = earliest.get(&*assumption.lock).into_iter().flatten();
+            let conflicting = modes.filter(|(other, _)| !are_compatible(**other, mode)).flat_map(|(_, later)| later);
+            let later = conflicting
+                .filter(|later| later.acquire.replaces != Some(*token) && later.granted_by < assumption.invoked_at);
+            report.check_none(C4, later.min_by_key(|later| later.granted_by), |later| {
+                let (other, granted) = (later.token, later.granted_by);
                 format!(
                     "{}: worker {} was sure to hold it under token {token} at {}, token {other} was granted by {granted}",
                     assumption.lock, assumption.worker, assumption.invoked_at

@@ -24,12 +24,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let Some(granted) = acquire.completed_at else { continue };
         let Some(deadline) = deadlines.deadline_for(expired, next.index, granted, acquire.sent_at()) else { continue };
         report.check(C5, granted <= deadline.deadline, || {
-            format!(
-                "{}, token {} was granted only at {granted}: later than {}",
-                deadline.describe_lease_end(expired),
-                next.token,
-                deadline.describe()
-            )
+            let (lease_end, limit) = (deadline.describe_lease_end(expired), deadline.describe());
+            format!("{lease_end}, token {} was granted only at {granted}: later than {limit}", next.token)
         });
     }
     // A waiter that arrives late is granted the lock quickly no matter how late the lease expired, so also check when
@@ -38,15 +34,11 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     for expired in replay.grants.values() {
         let Some(end) = expired.end.filter(|end| end.reason == LossReason::Expired) else { continue };
         let Some(applied_after) = apply_times.earliest(end.index) else { continue };
-        let Some(deadline) = deadlines.deadline_for(expired, end.index, applied_after, Moment::default()) else {
-            continue;
-        };
+        let deadline = deadlines.deadline_for(expired, end.index, applied_after, Moment::default());
+        let Some(deadline) = deadline else { continue };
         report.check(C5, applied_after <= deadline.deadline, || {
-            format!(
-                "{}, and was ended only after {applied_after}: later than {}",
-                deadline.describe_lease_end(expired),
-                deadline.describe()
-            )
+            let (lease_end, limit) = (deadline.describe_lease_end(expired), deadline.describe());
+            format!("{lease_end}, and was ended only after {applied_after}: later than {limit}")
         });
     }
 }

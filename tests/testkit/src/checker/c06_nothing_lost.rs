@@ -24,10 +24,9 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
                 renewals.filter(|(_, renewed)| matches!(renewed, RenewOutcome::Alive { .. })).count() >= *acknowledged
             }),
             // A denied request must not have been granted: no client would be aware of the grant.
-            (
-                Call::Acquire(Acquire { request: Some(request), .. }),
-                Response::Held | Response::WaitEnded | Response::Deadlock,
-            ) => granted.as_ref().map(|granted| !granted.contains(request)),
+            (Call::Acquire(acquire), Response::Held | Response::WaitEnded | Response::Deadlock) => {
+                granted.as_ref().zip(acquire.request).map(|(granted, request)| !granted.contains(&request))
+            }
             _ => log_confirms(facts, log, record),
         };
         let Some(found) = found.filter(|found| *found || log.is_complete) else { continue };
@@ -44,9 +43,7 @@ fn log_confirms(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -> Optio
         (Call::OpenSession(open), Response::Opened { .. }) => {
             parse_lease_id(&open.session).map(|session| log.session_opens.contains_key(&session))
         }
-        (Call::CloseLease(lease), Response::Closed(true)) => {
-            parse_lease_id(lease).map(|lease| log.closes.contains_key(&lease))
-        }
+        (Call::CloseLease(lease), Response::Closed(true)) => Some(log.closes.contains_key(&parse_lease_id(lease)?)),
         (Call::SetValue { token, .. }, Response::ValueSet { version }) => {
             let expected = Outcome::ValueSet(SetValueOutcome::Set { version: *version });
             Some(log.value_sets.get(token).into_iter().flatten().any(|applied| *applied.outcome == expected))
@@ -62,8 +59,7 @@ fn granted_requests(replay: &Replay) -> BTreeSet<RequestId> {
 }
 
 fn is_released_once(log: &LogFacts<'_>, token: u64, forced: bool) -> bool {
-    let releases = log.releases.get(&token).into_iter().flatten();
-    releases.filter(|release| release.released.released && release.forced == forced).count() == 1
+    log.successful_releases(token).filter(|release| release.forced == forced).count() == 1
 }
 
 /// Returns whether the log contains the grant, or `None` if the request cannot be looked up.

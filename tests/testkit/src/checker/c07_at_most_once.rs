@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{CancelOutcome, LossReason, Outcome, RequestId};
 
-use super::facts::Facts;
+use super::facts::{Facts, LogFacts};
 use super::report::{Invariant::C7, Report};
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
@@ -14,22 +14,14 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut add_token = |request: RequestId, lock: String, token: u64| {
         tokens.entry((request, lock)).or_default().insert(token);
     };
-    for (token, token_history) in &facts.tokens {
-        for record in &token_history.acquires {
-            if let Some(request) = record.as_grant().and_then(|(acquire, ..)| acquire.request) {
-                add_token(request, record.lock.to_string(), *token);
-            }
-        }
+    for (request, token, record) in facts.observed_grants() {
+        add_token(request, record.lock.to_string(), token);
     }
-    if let Some(log) = &facts.log {
-        for grant in log.logged_grants() {
-            add_token(grant.request, grant.lock, grant.token);
-        }
+    for grant in facts.log.iter().flat_map(LogFacts::logged_grants) {
+        add_token(grant.request, grant.lock, grant.token);
     }
-    if let Some(replay) = &facts.replay {
-        for grant in replay.grants.values() {
-            add_token(grant.request, grant.lock.clone(), grant.token);
-        }
+    for grant in facts.replay.iter().flat_map(|replay| replay.grants.values()) {
+        add_token(grant.request, grant.lock.clone(), grant.token);
     }
     for ((request, lock), tokens) in tokens {
         let uncanceled = || tokens.len().saturating_sub(count_canceled_grants(facts, request, &tokens));
@@ -47,7 +39,7 @@ fn count_canceled_grants(facts: &Facts<'_>, request: RequestId, tokens: &BTreeSe
     }
     let cancels = facts.log.as_ref().and_then(|log| log.cancels.get(&request));
     let undid_grant = |outcome: &Outcome| *outcome == Outcome::Cancelled(CancelOutcome::UndidGrant);
-    cancels.map_or(0, |cancels| cancels.iter().filter(|(_, applied)| undid_grant(applied.outcome)).count())
+    cancels.map_or(0, |cancels| cancels.iter().filter(|applied| undid_grant(applied.outcome)).count())
 }
 
 #[cfg(test)]

@@ -48,13 +48,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 /// grants of one lock are covered by C7.
 fn tokens_by_request(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<(RequestId, String), u64> {
     let logged = log.logged_grants().map(|grant| ((grant.request, grant.lock), grant.token));
-    let observed = facts.tokens.iter().flat_map(|(token, observed)| {
-        let keyed_token = |record: &&crate::history::Record| {
-            let request = record.as_grant()?.0.request?;
-            Some(((request, record.lock.to_string()), *token))
-        };
-        observed.acquires.iter().filter_map(keyed_token).collect::<Vec<_>>()
-    });
+    let observed = facts.observed_grants().map(|(request, token, record)| ((request, record.lock.to_string()), token));
     logged.chain(observed).collect()
 }
 
@@ -62,10 +56,7 @@ fn tokens_by_request(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<(Request
 fn grant_log_times(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, u64> {
     match &facts.replay {
         Some(replay) => replay.grants.values().map(|grant| (grant.token, grant.log_time)).collect(),
-        None => {
-            let fresh = log.newly_issued_grants();
-            fresh.map(|grant| (grant.token, grant.applied.entry.now)).collect()
-        }
+        None => log.newly_issued_grants().map(|grant| (grant.token, grant.applied.entry.now)).collect(),
     }
 }
 
@@ -74,21 +65,14 @@ fn check_order(mut grants: Vec<OrderedGrant<'_>>, report: &mut Report) {
     // The highest token among earlier arrivals, per mode. There are only a few modes.
     let mut greatest: BTreeMap<Mode, &OrderedGrant<'_>> = BTreeMap::new();
     for next in &grants {
-        let before =
-            greatest.iter().filter(|(mode, _)| !are_compatible(**mode, next.arrival.mode)).map(|(_, first)| *first);
-        let first = before.max_by_key(|first| first.token);
-        report.check(C8, first.is_none_or(|first| first.token < next.token), || {
-            let first = first.unwrap_or(next);
+        let conflicting = greatest.values().filter(|first| !are_compatible(first.arrival.mode, next.arrival.mode));
+        let overtaken = conflicting.max_by_key(|first| first.token).filter(|first| first.token >= next.token);
+        report.check_none(C8, overtaken, |OrderedGrant { lock, request, token, arrival }| {
+            let (index, next_index) = (arrival.command.entry.index, next.arrival.command.entry.index);
             format!(
-                "{}: request {} came first (index {}), but has token {}; request {}, which came at index {}, has the \
-                 smaller token {}",
-                first.lock,
-                first.request,
-                first.arrival.command.entry.index,
-                first.token,
-                next.request,
-                next.arrival.command.entry.index,
-                next.token
+                "{lock}: request {request} came first (index {index}), but has token {token}; request {}, which came \
+                 at index {next_index}, has the smaller token {}",
+                next.request, next.token
             )
         });
         let greatest_in_mode = greatest.entry(next.arrival.mode).or_insert(next);
@@ -116,38 +100,29 @@ fn arrival_of<'a>(
         return None;
     }
     for (acquire, applied) in sends {
-        let requested_lock = acquire
-            .locks
-            .iter()
-            .find(|lock_request| qualified_lock_name(&acquire.namespace, &lock_request.name) == lock)?;
-        let mode = requested_lock.mode;
+        let Acquire { namespace, locks, .. } = acquire;
+        let mode = locks.iter().find(|requested| qualified_lock_name(namespace, &requested.name) == lock)?.mode;
         if matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             return None;
         }
+        let has_left = |arrival: &Arrival<'_>| left_queue_between(facts, log, request, arrival, applied);
         match applied.outcome {
             Outcome::Queued(queued) => {
                 // A later attempt keeps the queue position if the wait has neither expired nor been canceled in
                 // between.
-                let kept = arrival.take().filter(|arrival| {
-                    arrival.deadline.is_some_and(|last| applied.entry.now <= last)
-                        && !left_queue_between(facts, log, request, arrival, applied)
-                });
+                let is_open = |arrival: &Arrival<'_>| arrival.deadline.is_some_and(|last| applied.entry.now <= last);
+                let kept = arrival.take().filter(|arrival| is_open(arrival) && !has_left(arrival));
                 let command = kept.map_or(*applied, |kept| kept.command);
                 arrival = Some(Arrival { command, deadline: Some(queued.deadline.0), mode });
             }
             Outcome::Granted(granted) if granted.grants.iter().any(|grant| grant.token.0 == token) => {
                 // A request that is retried and granted immediately after its wait expired or was canceled counts as a
                 // new arrival. A response that only repeats an earlier grant does not show when the wait ended.
-                let wait_expired = arrival
-                    .as_ref()
-                    .is_some_and(|arrival| arrival.deadline.is_some_and(|last| last < applied.entry.now));
+                let deadline = arrival.as_ref().and_then(|arrival| arrival.deadline);
+                let wait_expired = deadline.is_some_and(|last| last < applied.entry.now);
                 let wait_expired = wait_expired && !granted.confirm && is_granted_by(facts, token, applied)?;
-                let is_still_queued = |arrival: &Arrival<'_>| {
-                    granted.confirm || !left_queue_between(facts, log, request, arrival, applied)
-                };
-                let kept = arrival.filter(|arrival| !wait_expired && is_still_queued(arrival));
-                return kept
-                    .or_else(|| (!granted.confirm).then_some(Arrival { command: *applied, deadline: None, mode }));
+                let kept = arrival.filter(|arrival| !wait_expired && (granted.confirm || !has_left(arrival)));
+                return kept.or((!granted.confirm).then_some(Arrival { command: *applied, deadline: None, mode }));
             }
             _ => {}
         }
@@ -174,13 +149,11 @@ fn left_queue_between(
     if facts.replay.as_ref().is_some_and(|replay| replay.wait_ended_between(request, after, index)) {
         return true;
     }
-    log.cancels.get(&request).into_iter().flatten().any(|(_, cancel)| {
-        let had_effect =
-            [CancelOutcome::LeftQueue, CancelOutcome::UndidGrant].map(Outcome::Cancelled).contains(cancel.outcome);
-        had_effect
-            && cancel.log_position() > arrival.command.log_position()
-            && cancel.log_position() < until.log_position()
-    })
+    let effective = [CancelOutcome::LeftQueue, CancelOutcome::UndidGrant].map(Outcome::Cancelled);
+    let cancels = log.cancels.get(&request).into_iter().flatten();
+    let (arrived, until) = (arrival.command.log_position(), until.log_position());
+    let mut positions = cancels.filter(|cancel| effective.contains(cancel.outcome)).map(AppliedCommand::log_position);
+    positions.any(|position| arrived < position && position < until)
 }
 
 fn check_wait_was_active(
@@ -193,19 +166,17 @@ fn check_wait_was_active(
     let Some(deadline) = arrival.deadline else { return };
     // Use this grant's log time if it is known, and otherwise that of the closest earlier grant.
     let before = granted_at.range(..=token).next_back();
-    report.check(C8, before.is_none_or(|(_, now)| *now <= deadline), || {
-        let (other, now) = before.unwrap_or((token, &0));
+    report.check_none(C8, before.filter(|(_, now)| **now > deadline), |(other, now)| {
         format!(
             "{lock}: request {request} waited until {deadline} ms of log time, and was granted token {token}; token {other} \
              was granted at {now} ms"
         )
     });
-    let left = log.cancels.get(request).into_iter().flatten().find(|(_, applied)| {
+    let left = log.cancels.get(request).into_iter().flatten().find(|applied| {
         applied.log_position() > arrival.command.log_position()
             && *applied.outcome == Outcome::Cancelled(CancelOutcome::LeftQueue)
     });
-    report.check(C8, left.is_none(), || {
-        let index = left.map_or(0, |(_, applied)| applied.entry.index);
+    report.check_none(C8, left.map(|applied| applied.entry.index), |index| {
         format!("{lock}: request {request} left the queue at index {index}, and was granted token {token} all the same")
     });
 }

@@ -10,7 +10,7 @@ use super::entry_times::LatestApplyTimes as ApplyTimes;
 use super::facts::{AppliedCommand, AppliedRelease, Facts, LogFacts, parse_lease_id};
 use super::report::{Invariant::C9, Report};
 use crate::clock::Moment;
-use crate::history::Call;
+use crate::history::{Call, Record};
 
 /// The details of a token, taken from the responses that granted it.
 struct TokenGrant {
@@ -25,20 +25,17 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let tokens = grants_by_token(facts, log);
     let lease_deadlines = deadlines_by_lease(log);
     let mut released_leases: BTreeMap<LeaseId, (u64, AppliedCommand<'_>)> = BTreeMap::new();
-    for (token, releases) in &log.releases {
-        let mut successful = releases.iter().filter(|release| release.released.released);
+    for token in log.releases.keys() {
+        let mut successful = log.successful_releases(*token);
         let Some(first) = successful.next() else { continue };
-        let second = successful.next();
-        report.check(C9, second.is_none(), || {
-            let (a, b) = (first.applied.entry.index, second.map_or(0, |second| second.applied.entry.index));
-            format!("token {token} was released twice: at index {a} and at index {b}")
+        let index = first.applied.entry.index;
+        report.check_none(C9, successful.next(), |second| {
+            format!("token {token} was released twice: at index {index} and at index {}", second.applied.entry.index)
         });
         let token_grant = tokens.get(token);
         if let Some(replay) = &facts.replay {
             let granted = token_grant.is_some() || replay.grant(*token).is_some();
-            report.check(C9, granted, || {
-                format!("token {token} was released at index {}, but never granted", first.applied.entry.index)
-            });
+            report.check(C9, granted, || format!("token {token} was released at index {index}, but never granted"));
         }
         let Some(token_grant) = token_grant else { continue };
         if token_grant.has_own_lease {
@@ -62,18 +59,13 @@ fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
         let (Some(acquire), Some(grant)) = (token_history.acquire(), replay.grant(*token)) else { continue };
         let is_justified = grant.end.is_none_or(|end| {
             let ended = apply_times.latest(end.index).unwrap_or(Moment(u64::MAX));
-            end.reason == LossReason::Expired
-                || facts
-                    .ending_calls(token_history)
-                    .any(|record| loss_reason_of(&record.call) == end.reason && record.invoked_at <= ended)
+            let is_cause = |record: &Record| loss_reason_of(&record.call) == end.reason && record.invoked_at <= ended;
+            end.reason == LossReason::Expired || facts.ending_calls(token_history).any(is_cause)
         });
         report.check(C9, is_justified, || {
-            format!(
-                "{}: token {token} of worker {} was ended by a command ({:?}), which no client ever sent",
-                acquire.lock,
-                acquire.worker,
-                grant.end.map(|end| end.reason)
-            )
+            let reason = grant.end.map(|end| end.reason);
+            let holder = format!("{}: token {token} of worker {}", acquire.lock, acquire.worker);
+            format!("{holder} was ended by a command ({reason:?}), which no client ever sent")
         });
     }
 }
@@ -98,24 +90,20 @@ fn loss_reason_of(call: &Call) -> LossReason {
 
 fn grants_by_token(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, TokenGrant> {
     let mut tokens = BTreeMap::new();
-    for (token, token_history) in &facts.tokens {
-        let Some(record) = token_history.acquire() else { continue };
+    for (token, record) in facts.acquires() {
         let Some((acquire, _, lease)) = record.as_grant() else { continue };
         let Some(lease) = parse_lease_id(lease) else { continue };
         let has_own_lease = acquire.lock_count == 1 && acquire.session.is_none() && acquire.replaces.is_none();
-        tokens.insert(*token, TokenGrant { lock: record.lock.to_string(), lease, has_own_lease });
+        tokens.insert(token, TokenGrant { lock: record.lock.to_string(), lease, has_own_lease });
     }
     for grant in log.logged_grants() {
         let has_own_lease = matches!(grant.acquire.lease, LeaseRequest::Own { .. }) && grant.acquire.locks.len() == 1;
         tokens.entry(grant.token).or_insert(TokenGrant { lock: grant.lock, lease: grant.lease, has_own_lease });
     }
     // A converted grant passes its lease on to the new grant.
-    for converted in log.logged_grants().filter_map(|grant| match grant.acquire.lease {
-        LeaseRequest::Convert { token } => Some(token.0),
-        LeaseRequest::Own { .. } | LeaseRequest::Session { .. } | LeaseRequest::Hold { .. } => None,
-    }) {
-        if let Some(token) = tokens.get_mut(&converted) {
-            token.has_own_lease = false;
+    for grant in log.logged_grants() {
+        if let LeaseRequest::Convert { token } = grant.acquire.lease {
+            tokens.entry(token.0).and_modify(|converted| converted.has_own_lease = false);
         }
     }
     tokens
@@ -160,20 +148,17 @@ fn check_release(
     release: &AppliedRelease<'_>,
 ) {
     let lock = super::facts::qualified_lock_name(release.namespace, release.name);
-    let applied = &release.applied;
-    report.check(C9, lock == token_grant.lock, || {
-        format!("token {token} of {} released {lock} at index {}", token_grant.lock, applied.entry.index)
-    });
+    let (applied, own_lock) = (&release.applied, &token_grant.lock);
+    let (index, now) = (applied.entry.index, applied.entry.now);
+    report.check(C9, lock == *own_lock, || format!("token {token} of {own_lock} released {lock} at index {index}"));
     let deadline = deadlines.and_then(|deadlines| {
         let before = deadlines.partition_point(|(command, _)| command.log_position() < applied.log_position());
         Some(deadlines[before.checked_sub(1)?].1)
     });
-    let now = applied.entry.now;
-    report.check(C9, deadline.is_none_or(|deadline| now <= deadline), || {
-        let deadline = deadline.unwrap_or(0);
+    report.check_none(C9, deadline.filter(|deadline| now > *deadline), |deadline| {
         format!(
-            "token {token} released {} at index {}, {now} ms of log time: its lease was over at {deadline} ms",
-            token_grant.lock, applied.entry.index
+            "token {token} released {own_lock} at index {index}, {now} ms of log time: its lease was over at \
+             {deadline} ms"
         )
     });
 }
@@ -186,21 +171,13 @@ fn check_renewals(
 ) {
     let mut deadline: Option<u64> = None;
     for (applied, end) in deadlines {
-        let now = applied.entry.now;
-        report.check(C9, deadline.is_none_or(|deadline| now <= deadline), || {
-            format!(
-                "lease {lease} was alive at index {}, {now} ms of log time: it was over at {} ms",
-                applied.entry.index,
-                deadline.unwrap_or(0)
-            )
+        let (index, now) = (applied.entry.index, applied.entry.now);
+        report.check_none(C9, deadline.filter(|deadline| now > *deadline), |deadline| {
+            format!("lease {lease} was alive at index {index}, {now} ms of log time: it was over at {deadline} ms")
         });
         let after = released.filter(|(_, release)| release.log_position() < applied.log_position());
-        report.check(C9, after.is_none(), || {
-            let (token, release) = after.map_or((0, 0), |(token, release)| (*token, release.entry.index));
-            format!(
-                "lease {lease} was alive at index {}, after its only token {token} was released at index {release}",
-                applied.entry.index
-            )
+        report.check_none(C9, after.map(|(token, release)| (token, release.entry.index)), |(token, at)| {
+            format!("lease {lease} was alive at index {index}, after its only token {token} was released at index {at}")
         });
         deadline = Some(*end);
     }

@@ -2,8 +2,6 @@
 //! highest it has seen. A lock alone cannot guarantee this, because its holder may be paused past the end of its lease
 //! and then resume in the middle of a write.
 
-use std::collections::BTreeSet;
-
 use super::report::{Invariant::C10, Report};
 
 /// A read or write of a resource. Accesses are recorded in arrival order.
@@ -73,12 +71,6 @@ impl Resource {
         admitted
     }
 
-    /// Returns all recorded accesses, in order.
-    #[must_use]
-    pub fn accesses(&self) -> &[Access] {
-        &self.accesses
-    }
-
     /// Returns the number of accepted writes.
     #[must_use]
     pub fn accepted_writes(&self) -> usize {
@@ -116,14 +108,11 @@ pub fn check(name: &str, resource: &Resource, report: &mut Report) {
         return;
     }
     let lost = find_lost_updates(&resource.accesses);
-    let indexes: BTreeSet<usize> = lost.iter().map(|(index, ..)| *index).collect();
-    report.record_passed(C10, resource.accepted_writes().saturating_sub(indexes.len()));
+    report.record_passed(C10, resource.accepted_writes().saturating_sub(lost.len()));
     for (index, read, version) in lost {
+        let access = resource.accesses[index];
         report.check(C10, false, || {
-            format!(
-                "{name}: access {index} was made of version {read} and replaced version {version}: {:?}",
-                resource.accesses[index]
-            )
+            format!("{name}: access {index} was made of version {read} and replaced version {version}: {access:?}")
         });
     }
     let mut greatest = 0;

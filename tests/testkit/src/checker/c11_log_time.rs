@@ -9,12 +9,8 @@ use crate::dump::DumpEntry;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     for log in facts.nodes {
-        let mut last: Option<&DumpEntry> = None;
-        for entry in log.committed() {
-            if let Some(last) = last {
-                check_step(facts, report, log.node, last, entry);
-            }
-            last = Some(entry);
+        for (last, entry) in log.committed().zip(log.committed().skip(1)) {
+            check_step(facts, report, log.node, last, entry);
         }
     }
     check_real_time(facts, report);
@@ -49,17 +45,10 @@ fn check_real_time(facts: &Facts<'_>, report: &mut Report) {
         if let Some((offset, first)) = min_offset {
             let ahead = log_ns - i128::from(entry.completed_at.0) - offset;
             report.check(C11, ahead <= i128::from(facts.bounds.rounding_ms) * 1_000_000, || {
-                format!(
-                    "log time ran ahead of real time by {} µs: from {} ms at index {} (sent at {}) to {} ms at index {} \
-                     (answered at {})",
-                    ahead / 1_000,
-                    first.log_time,
-                    first.index,
-                    first.sent_at,
-                    entry.log_time,
-                    entry.index,
-                    entry.completed_at
-                )
+                let start = format!("{} ms at index {} (sent at {})", first.log_time, first.index, first.sent_at);
+                let end =
+                    format!("{} ms at index {} (answered at {})", entry.log_time, entry.index, entry.completed_at);
+                format!("log time ran ahead of real time by {} µs: from {start} to {end}", ahead / 1_000)
             });
         }
         let offset = log_ns - i128::from(entry.sent_at.0);

@@ -41,7 +41,6 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 
 impl<'a> CompletedWrites<'a> {
     fn add(&mut self, facts: &Facts<'_>, write: &'a Record) {
-        let log = facts.log.as_ref();
         let index = match (&write.call, &write.response) {
             (Call::Acquire(acquire), Response::Granted { token, .. }) => {
                 let greatest = self.granted.entry(&write.lock).or_default().entry(acquire.mode).or_default();
@@ -51,9 +50,8 @@ impl<'a> CompletedWrites<'a> {
             }
             (Call::Release(release) | Call::ForceRelease(release), Response::Released(true)) => {
                 self.released.insert(release.token);
-                let releases = log.and_then(|log| log.releases.get(&release.token)).into_iter().flatten();
-                let mut done = releases.filter(|applied_release| applied_release.released.released);
-                done.next().map(|applied_release| applied_release.applied.entry.index)
+                let first = facts.log.as_ref().and_then(|log| log.successful_releases(release.token).next());
+                first.map(|first| first.applied.entry.index)
             }
             (Call::Get, Response::Read { revision, .. }) => Some(*revision),
             _ => None,
@@ -62,11 +60,10 @@ impl<'a> CompletedWrites<'a> {
     }
 
     fn check(&self, report: &mut Report, read: &Record, revision: u64, holders: &[ObservedHolder]) {
-        let lock = &*read.lock;
-        report.check(C12, revision >= self.index, || {
+        let (lock, sent, index) = (&*read.lock, read.invoked_at, self.index);
+        report.check(C12, revision >= index, || {
             format!(
-                "{lock}: the read sent at {} is of revision {revision}, but index {} had been answered before",
-                read.invoked_at, self.index
+                "{lock}: the read sent at {sent} is of revision {revision}, but index {index} had been answered before"
             )
         });
         for ObservedHolder { token, mode, .. } in holders {
@@ -75,15 +72,11 @@ impl<'a> CompletedWrites<'a> {
             let newest = others.map(|(_, newest)| *newest).max().unwrap_or(0);
             report.check(C12, *token >= newest, || {
                 format!(
-                    "{lock}: the read sent at {} shows token {token}, but token {newest} had been granted before",
-                    read.invoked_at
+                    "{lock}: the read sent at {sent} shows token {token}, but token {newest} had been granted before"
                 )
             });
             report.check(C12, !self.released.contains(token), || {
-                format!(
-                    "{lock}: the read sent at {} shows token {token}, which had been released before",
-                    read.invoked_at
-                )
+                format!("{lock}: the read sent at {sent} shows token {token}, which had been released before")
             });
         }
     }

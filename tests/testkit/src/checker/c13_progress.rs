@@ -35,27 +35,21 @@ pub struct Recovery {
 
 /// Checks the end of a run against C13.
 pub fn check(recovery: &Recovery, report: &mut Report) {
+    let Recovery { time_limit, nodes, .. } = recovery;
     let elapsed = recovery.converged_at.since(recovery.healed_at);
-    report.check(C13, elapsed <= recovery.time_limit, || {
-        format!(
-            "it took {elapsed:?} after the last fault until the cluster served again, {:?} are allowed",
-            recovery.time_limit
-        )
+    report.check(C13, elapsed <= *time_limit, || {
+        format!("it took {elapsed:?} after the last fault until the cluster served again, {time_limit:?} are allowed")
     });
     report.check(C13, recovery.new_grants > 0, || "nothing was granted after the last fault".to_owned());
-    report.check(C13, !recovery.nodes.is_empty(), || "no node was left at the end".to_owned());
-    let leaders: BTreeMap<u64, Option<u64>> =
-        recovery.nodes.iter().map(|(node, final_state)| (*node, final_state.leader)).collect();
+    report.check(C13, !nodes.is_empty(), || "no node was left at the end".to_owned());
+    let leaders: BTreeMap<u64, Option<u64>> = nodes.iter().map(|(node, state)| (*node, state.leader)).collect();
     let leader = leaders.values().next().copied().flatten();
-    let agreed = leader.is_some_and(|leader| recovery.nodes.contains_key(&leader));
+    let agreed = leader.is_some_and(|leader| nodes.contains_key(&leader));
     report.check(C13, agreed && leaders.values().all(|other| *other == leader), || {
         format!("the nodes do not agree on a leader among them: {leaders:?}")
     });
-    let states: BTreeMap<u64, (u64, &str)> = recovery
-        .nodes
-        .iter()
-        .map(|(node, final_state)| (*node, (final_state.applied, final_state.hash.as_deref().unwrap_or(""))))
-        .collect();
+    let states: BTreeMap<u64, (u64, &str)> =
+        nodes.iter().map(|(node, state)| (*node, (state.applied, state.hash.as_deref().unwrap_or("")))).collect();
     let first = states.values().next();
     report.check(C13, states.values().all(|state| Some(state) == first), || {
         format!("the nodes ended in different states: {states:?}")

@@ -34,8 +34,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let grants = granted.get(request).into_iter().flatten();
         let Some(grant) = grants.copied().find(|grant| grant.attempt >= *attempt) else { continue };
         let granted_by = applied.latest(grant.index).map(|applied| applied.max(record.invoked_at));
-        let times =
-            granted_by.and_then(|granted_by| Some((granted_by, outages.duration_between(granted_by, ended_at)?)));
+        let times = granted_by.and_then(|from| Some((from, outages.duration_between(from, ended_at)?)));
         let Some((granted_by, outages)) = times else {
             report.record_skipped(C14, 1);
             continue;

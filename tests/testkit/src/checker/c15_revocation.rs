@@ -50,18 +50,16 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 
 impl AccessState {
     fn apply_change(&mut self, change: &ChangeAccess, index: u64) {
-        let revoked = match change {
+        match change {
             ChangeAccess::Grant { name, token, .. } => {
                 self.revoked_tokens.remove(token);
                 self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
-                Vec::new()
             }
             // Nodes resubmit this change on startup, even after the token was revoked.
             ChangeAccess::Configured { name, token, .. } => {
                 if !self.revoked_tokens.contains_key(token) {
                     self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
                 }
-                Vec::new()
             }
             ChangeAccess::Rotate { name, token } => {
                 self.revoked_tokens.remove(token);
@@ -69,21 +67,20 @@ impl AccessState {
                 if tokens.first() != Some(token) {
                     tokens.insert(0, *token);
                 }
-                Vec::new()
             }
             ChangeAccess::DropOld { name } => {
                 let tokens = self.tokens.entry(name.clone()).or_default();
-                tokens.split_off(tokens.len().min(1))
+                let old = tokens.split_off(tokens.len().min(1));
+                self.revoked_tokens.extend(old.into_iter().map(|token| (token, index)));
             }
             ChangeAccess::Revoke { name } => {
                 let waits = self.waiters.iter().filter(|(_, principal)| *principal == name);
                 self.revoked_waits.extend(waits.map(|(request, _)| (*request, index)));
                 self.waiters.retain(|_, principal| principal != name);
-                self.tokens.remove(name).unwrap_or_default()
+                self.revoked_tokens.extend(self.tokens.remove(name).into_iter().flatten().map(|token| (token, index)));
             }
-            ChangeAccess::Require { .. } => Vec::new(),
-        };
-        self.revoked_tokens.extend(revoked.into_iter().map(|token| (token, index)));
+            ChangeAccess::Require { .. } => {}
+        }
     }
 
     fn record_wait(&mut self, request: RequestId, token: Option<TokenHash>) {
@@ -104,16 +101,12 @@ fn check_revoked_waits(
 ) {
     let grant_indexes: BTreeMap<u64, u64> =
         log.newly_issued_grants().map(|grant| (grant.token, grant.applied.entry.index)).collect();
-    let observed = facts.tokens.iter().flat_map(|(token, token_history)| {
-        let request = |record: &&crate::history::Record| record.as_grant()?.0.request;
-        token_history.acquires.iter().filter_map(request).map(|request| (request, *token)).collect::<Vec<_>>()
-    });
+    let observed = facts.observed_grants().map(|(request, token, _)| (request, token));
     let logged = log.logged_grants().map(|grant| (grant.request, grant.token));
     for (request, token) in observed.chain(logged) {
         let Some(revoked) = revoked_waits.get(&request) else { continue };
         let before = grant_indexes.range(..=token).next_back();
-        report.check(C15, before.is_none_or(|(_, index)| index <= revoked), || {
-            let (other, index) = before.unwrap_or((&0, &0));
+        report.check_none(C15, before.filter(|(_, index)| *index > revoked), |(other, index)| {
             format!(
                 "request {request} has token {token}: its caller was revoked at index {revoked}, and token {other} was \
                  granted at index {index}"

@@ -21,13 +21,10 @@ pub(super) fn timed_entries(facts: &Facts<'_>) -> Vec<TimedEntry> {
         let mut sent_at = record.sent_at();
         let applied = match (&record.call, &record.response) {
             (Call::Release(release) | Call::ForceRelease(release), Response::Released(true)) => {
-                let releases = log.releases.get(&release.token).into_iter().flatten();
-                let mut completed_at = releases.filter(|applied_release| applied_release.released.released);
-                sent_at = facts
-                    .tokens
-                    .get(&release.token)
-                    .map_or(sent_at, |token_history| token_history.earliest_possible_release(record).sent_at());
-                completed_at.next().map(|applied_release| &applied_release.applied)
+                if let Some(token_history) = facts.tokens.get(&release.token) {
+                    sent_at = token_history.earliest_possible_release(record).sent_at();
+                }
+                log.successful_releases(release.token).next().map(|first| &first.applied)
             }
             (Call::Acquire(acquire), Response::Granted { needs_confirmation: false, .. }) => {
                 let sends = acquire.request.and_then(|request| log.acquires.get(&request));
@@ -49,14 +46,11 @@ pub(super) struct LatestApplyTimes(Vec<(u64, Moment)>);
 impl LatestApplyTimes {
     pub(super) fn from_facts(facts: &Facts<'_>) -> Self {
         let mut earliest = Moment(u64::MAX);
-        let mut applied: Vec<(u64, Moment)> = timed_entries(facts)
-            .into_iter()
-            .rev()
-            .map(|entry| {
-                earliest = earliest.min(entry.completed_at);
-                (entry.index, earliest)
-            })
-            .collect();
+        let times = timed_entries(facts).into_iter().rev().map(|entry| {
+            earliest = earliest.min(entry.completed_at);
+            (entry.index, earliest)
+        });
+        let mut applied: Vec<(u64, Moment)> = times.collect();
         applied.reverse();
         Self(applied)
     }

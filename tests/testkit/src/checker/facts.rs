@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use leasehold_state_machine::{
-    Acquire, Attempt, Command, ConditionalRenew, LeaseId, LeaseRequest, OpenSessionOutcome, Operation, Outcome,
+    Acquire, Command, ConditionalRenew, GrantedLock, LeaseId, LeaseRequest, OpenSessionOutcome, Operation, Outcome,
     ReleaseOutcome, RenewOutcome, RequestId,
 };
 
@@ -116,7 +116,7 @@ pub(super) struct LogFacts<'a> {
     /// Log time of the first entry whose outcomes are known.
     pub(super) outcomes_known_since: u64,
     pub(super) acquires: BTreeMap<RequestId, Vec<(&'a Acquire, AppliedCommand<'a>)>>,
-    pub(super) cancels: BTreeMap<RequestId, Vec<(Attempt, AppliedCommand<'a>)>>,
+    pub(super) cancels: BTreeMap<RequestId, Vec<AppliedCommand<'a>>>,
     pub(super) releases: BTreeMap<u64, Vec<AppliedRelease<'a>>>,
     pub(super) renewals: BTreeMap<LeaseId, Vec<(AppliedCommand<'a>, RenewOutcome)>>,
     /// Each session open, including duplicates, with the remaining TTL that it reported.
@@ -150,17 +150,36 @@ impl<'a> Facts<'a> {
         }
     }
 
+    /// Returns each token that a client received, in ascending order, with the acquire that returned it.
+    pub(super) fn acquires(&self) -> impl DoubleEndedIterator<Item = (u64, &'a Record)> {
+        self.tokens.iter().filter_map(|(token, history)| Some((*token, history.acquire()?)))
+    }
+
+    /// Returns the request id, token and record of every successful acquire that has a request id, in token order.
+    pub(super) fn observed_grants(&self) -> impl Iterator<Item = (RequestId, u64, &'a Record)> {
+        let acquires = self.tokens.values().flat_map(|history| &history.acquires);
+        acquires.filter_map(|record| Some((record.granted_request()?, record.as_grant()?.1, *record)))
+    }
+
+    /// Returns, per request, the time by which its wait or grant had definitely ended because its cancel had completed.
+    pub(super) fn cancel_times(&self) -> BTreeMap<RequestId, Moment> {
+        let cancel_time = |record: &Record| match (&record.call, &record.response) {
+            (Call::Cancel(request), Response::Cancelled) => Some((*request, record.completed_at?)),
+            _ => None,
+        };
+        self.records.iter().filter_map(cancel_time).collect()
+    }
+
     /// Returns false only if the replayed log shows that the grant expired or never ended.
     pub(super) fn may_have_ended_by_command(&self, token: u64) -> bool {
         self.replay.as_ref().and_then(|replay| replay.grant(token)).is_none_or(|grant| grant.ended_by_command())
     }
 
     /// Returns the calls that ended a grant or tried to, including force-releases.
-    pub(super) fn ending_calls(&self, token_history: &TokenHistory<'a>) -> impl Iterator<Item = &'a Record> {
+    pub(super) fn ending_calls<'b>(&'b self, token_history: &'b TokenHistory<'a>) -> impl Iterator<Item = &'a Record> {
         let lease = token_history.acquire().and_then(|record| record.as_grant()).map(|(.., lease)| lease);
         let closes = lease.and_then(|lease| self.leases.get(lease)).map_or(&[][..], |lease| &lease.closes);
-        let all: Vec<&'a Record> = token_history.release_calls.iter().chain(closes).copied().collect();
-        all.into_iter()
+        token_history.release_calls.iter().chain(closes).copied()
     }
 }
 
@@ -194,10 +213,9 @@ fn index_by_token(records: &[Record]) -> BTreeMap<u64, TokenHistory<'_>> {
         }
     }
     for record in records {
-        if let Call::Cancel(request) = &record.call {
-            for token in tokens_of.get(request).into_iter().flatten() {
-                tokens.entry(*token).or_default().release_calls.push(record);
-            }
+        let Call::Cancel(request) = &record.call else { continue };
+        for token in tokens_of.get(request).into_iter().flatten() {
+            tokens.entry(*token).or_default().release_calls.push(record);
         }
     }
     tokens
@@ -219,14 +237,13 @@ fn index_by_lease(records: &[Record]) -> BTreeMap<&str, LeaseHistory<'_>> {
             }
             _ => None,
         };
-        if let Some(lease) = extended_lease {
-            let lease_history = leases.entry(lease).or_default();
-            lease_history.extensions.push(record);
-            if let Some(until) = guaranteed_ttl_ms(record).map(|ms| record.sent_at().plus_ms(ms))
-                && lease_history.guaranteed_until.is_none_or(|(last, _)| last <= until)
-            {
-                lease_history.guaranteed_until = Some((until, record));
-            }
+        let Some(lease) = extended_lease else { continue };
+        let lease_history = leases.entry(lease).or_default();
+        lease_history.extensions.push(record);
+        if let Some(until) = guaranteed_ttl_ms(record).map(|ms| record.sent_at().plus_ms(ms))
+            && lease_history.guaranteed_until.is_none_or(|(last, _)| last <= until)
+        {
+            lease_history.guaranteed_until = Some((until, record));
         }
     }
     leases
@@ -259,12 +276,8 @@ impl<'a> LogFacts<'a> {
             (Operation::Acquire(acquire), _) => {
                 self.acquires.entry(acquire.request).or_default().push((acquire, applied));
             }
-            (Operation::CancelAcquire(cancel), _) => {
-                self.cancels.entry(cancel.request).or_default().push((cancel.attempt, applied));
-            }
-            (Operation::AbandonAcquire(abandon), _) => {
-                self.cancels.entry(abandon.request).or_default().push((abandon.attempt, applied));
-            }
+            (Operation::CancelAcquire(cancel), _) => self.cancels.entry(cancel.request).or_default().push(applied),
+            (Operation::AbandonAcquire(abandon), _) => self.cancels.entry(abandon.request).or_default().push(applied),
             (Operation::Release(release), Outcome::Released(released)) => {
                 for (lock, released) in release.locks.iter().zip(released) {
                     let (namespace, name, released) = (&*release.namespace, &*lock.name, *released);
@@ -277,11 +290,8 @@ impl<'a> LogFacts<'a> {
                 let applied_release = AppliedRelease { applied, namespace, name, released, forced: true };
                 self.releases.entry(force.token.0).or_default().push(applied_release);
             }
-            (
-                Operation::Renew(renew) | Operation::RenewSeen(ConditionalRenew { renew, .. }),
-                Outcome::Renewed(renewed),
-            ) => {
-                for (requested, result) in renew.leases.iter().zip(renewed) {
+            (Operation::Renew(renew) | Operation::RenewSeen(ConditionalRenew { renew, .. }), Outcome::Renewed(all)) => {
+                for (requested, result) in renew.leases.iter().zip(all) {
                     self.renewals.entry(requested.lease).or_default().push((applied, *result));
                 }
             }
@@ -294,6 +304,11 @@ impl<'a> LogFacts<'a> {
             (Operation::SetValue(set), _) => self.value_sets.entry(set.token.0).or_default().push(applied),
             _ => {}
         }
+    }
+
+    /// Returns the releases of a token that ended its grant, in log order.
+    pub(super) fn successful_releases(&self, token: u64) -> impl Iterator<Item = &AppliedRelease<'a>> {
+        self.releases.get(&token).into_iter().flatten().filter(|release| release.released.released)
     }
 
     /// Returns the logged grants that still have their full TTL, which shows that they were made at the log time of
@@ -311,24 +326,19 @@ impl<'a> LogFacts<'a> {
 
     /// Returns the grants that appear in the outcome of an acquire command, whether new or repeated.
     pub(super) fn logged_grants(&self) -> impl Iterator<Item = LoggedGrant<'a>> + '_ {
-        self.acquires.iter().flat_map(|(request, sends)| {
-            sends.iter().flat_map(|(acquire, applied)| match applied.outcome {
-                Outcome::Granted(granted) => granted
-                    .grants
-                    .iter()
-                    .map(|grant| LoggedGrant {
-                        request: *request,
-                        acquire,
-                        token: grant.token.0,
-                        lock: qualified_lock_name(&acquire.namespace, &grant.name),
-                        lease: granted.lease,
-                        left_ms: granted.left_ms,
-                        needs_confirmation: granted.confirm,
-                        applied: *applied,
-                    })
-                    .collect::<Vec<_>>(),
-                _ => Vec::new(),
-            })
+        self.acquires.values().flatten().flat_map(|&(acquire, applied)| {
+            let Outcome::Granted(granted) = applied.outcome else { return Vec::new() };
+            let to_logged = |grant: &GrantedLock| LoggedGrant {
+                request: acquire.request,
+                acquire,
+                token: grant.token.0,
+                lock: qualified_lock_name(&acquire.namespace, &grant.name),
+                lease: granted.lease,
+                left_ms: granted.left_ms,
+                needs_confirmation: granted.confirm,
+                applied,
+            };
+            granted.grants.iter().map(to_logged).collect()
         })
     }
 }

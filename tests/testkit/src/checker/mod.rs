@@ -24,6 +24,7 @@ mod entry_times;
 mod facts;
 #[cfg(test)]
 mod fixture;
+mod intervals;
 mod linearizable;
 mod outages;
 mod replay;

@@ -92,7 +92,7 @@ impl Replay {
             let logged: Vec<Outcome> = entry.outcomes.iter().map(without_error_text).collect();
             let effects = model.apply(entry.id(), &batch, &logged);
             for event in effects.events {
-                self.record_event(&event.namespace, entry, event.at, event.kind);
+                self.record_event(&event.namespace, entry.index, event.at, event.kind);
             }
             for (at, (found, expected)) in logged.iter().zip(&effects.outcomes).enumerate() {
                 if found != expected {
@@ -108,26 +108,24 @@ impl Replay {
         }
     }
 
-    fn record_event(&mut self, namespace: &str, entry: &DumpEntry, log_time: LogTime, kind: EventKind) {
+    fn record_event(&mut self, namespace: &str, index: u64, log_time: LogTime, kind: EventKind) {
         match kind {
             EventKind::Granted { request, attempt, granted, .. } => {
                 self.waits.remove(&request);
                 for grant in granted.grants.iter() {
                     let FencingToken(token) = grant.token;
                     let lock = qualified_lock_name(namespace, &grant.name);
-                    let (index, log_time, mode) = (entry.index, log_time.0, grant.mode);
+                    let (log_time, mode) = (log_time.0, grant.mode);
                     let grant = ReplayedGrant { token, lock, mode, request, attempt, index, log_time, end: None };
                     self.grants.insert(token, grant);
                 }
             }
-            EventKind::Lost { token, reason, .. } => self.record_grant_end(token, reason, entry.index),
-            EventKind::Converted { replaced, .. } => {
-                self.record_grant_end(replaced, LossReason::Converted, entry.index)
-            }
+            EventKind::Lost { token, reason, .. } => self.record_grant_end(token, reason, index),
+            EventKind::Converted { replaced, .. } => self.record_grant_end(replaced, LossReason::Converted, index),
             EventKind::Queued { request, .. } => drop(self.waits.insert(request, None)),
             EventKind::WaitEnded { request, .. } => {
-                self.waits.insert(request, Some(entry.index));
-                self.ended_waits.insert((request, entry.index));
+                self.waits.insert(request, Some(index));
+                self.ended_waits.insert((request, index));
             }
             EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
         }
@@ -151,11 +149,8 @@ impl Replay {
 
     /// Returns the end of every request that was ever queued or granted.
     pub(super) fn request_ends(&self) -> BTreeMap<RequestId, RequestEnd> {
-        let waits = self
-            .waits
-            .iter()
-            .map(|(request, index)| (*request, RequestEnd { index: *index, may_start_lock_delay: false }));
-        let mut ends: BTreeMap<RequestId, RequestEnd> = waits.collect();
+        let wait_end = |index| RequestEnd { index, may_start_lock_delay: false };
+        let mut ends: BTreeMap<_, _> = self.waits.iter().map(|(request, index)| (*request, wait_end(*index))).collect();
         for grant in self.grants.values() {
             let index = grant.end.map(|end| end.index);
             let is_involuntary =

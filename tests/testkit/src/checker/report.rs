@@ -99,6 +99,11 @@ impl Report {
         }
     }
 
+    /// Records one check of an invariant, which holds if no counterexample was `found`.
+    pub(super) fn check_none<T>(&mut self, invariant: Invariant, found: Option<T>, describe: impl FnOnce(T) -> String) {
+        self.check(invariant, found.is_none(), || found.map(describe).unwrap_or_default());
+    }
+
     pub(super) fn record_passed(&mut self, invariant: Invariant, checks: usize) {
         self.counts.entry(invariant).or_default().checked += checks;
     }

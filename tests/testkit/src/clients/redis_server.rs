@@ -1,7 +1,6 @@
 //! A private redis-server instance that runs on loopback in a temporary directory and is killed on drop.
 
 use std::fs::File;
-use std::path::Path;
 use std::process::{Child, Stdio};
 
 use anyhow::{Context, Result, bail};
@@ -58,12 +57,6 @@ impl RedisServer {
     #[must_use]
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
-    }
-
-    /// Returns the server's working directory.
-    #[must_use]
-    pub fn dir(&self) -> &Path {
-        self.dir.path()
     }
 
     fn log_text(&self) -> String {

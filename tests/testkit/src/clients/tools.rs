@@ -106,8 +106,7 @@ pub fn java_client() -> Result<Option<Launcher>> {
     let classes =
         std::env::var_os("LEASEHOLD_JAVA_CLIENT").map_or_else(|| tools_dir().join("java-client"), PathBuf::from);
     let built = classes.is_dir() && command_succeeds(Command::new("java").arg("-version"));
-    let found =
-        built.then(|| Launcher { program: "java".into(), environment: vec![("CLASSPATH", classes.into_os_string())] });
+    let found = built.then(|| Launcher { program: "java".into(), environment: vec![("CLASSPATH", classes.into())] });
     require_or_skip("java", "the Java client is not built", found)
 }
 

@@ -83,8 +83,7 @@ impl Disk {
 
     /// Fills the disk until at most `bytes` are free. Undone by [`Disk::remove_filler`]. Blocks the calling thread.
     pub fn fill(&self, bytes: u64) -> Result<()> {
-        let stat = rustix::fs::statvfs(self.path())?;
-        let free = stat.f_bavail * stat.f_frsize;
+        let free = self.free_bytes()?;
         let file = fs::OpenOptions::new().create(true).append(true).open(self.path().join(FILLER_FILE))?;
         let length = file.metadata()?.len();
         let filler_bytes = free.saturating_sub(bytes);
@@ -117,17 +116,9 @@ impl Disk {
     fn mount(&mut self) -> Result<()> {
         ensure!(!self.mounted, "{} is mounted", self.path().display());
         // The loop device is released automatically on unmount.
-        run(
-            "mount",
-            [
-                "-t".as_ref(),
-                "ext4".as_ref(),
-                "-o".as_ref(),
-                "loop".as_ref(),
-                self.image_path().as_os_str(),
-                self.path().as_os_str(),
-            ],
-        )?;
+        let (image, mount_point) = (self.image_path(), self.path());
+        let options = ["-t", "ext4", "-o", "loop"].map(AsRef::as_ref);
+        run("mount", options.into_iter().chain([image.as_os_str(), mount_point.as_os_str()]))?;
         self.mounted = true;
         Ok(())
     }
@@ -137,14 +128,11 @@ impl Disk {
             return Ok(());
         }
         let start = Moment::now();
-        loop {
-            match run("umount", [self.path().as_os_str()]) {
-                Ok(()) => break,
-                Err(error) if start.elapsed() > UNMOUNT_TIMEOUT => {
-                    return Err(error.context("does a process still use it?"));
-                }
-                Err(_) => std::thread::sleep(Duration::from_millis(20)),
+        while let Err(error) = run("umount", [self.path().as_os_str()]) {
+            if start.elapsed() > UNMOUNT_TIMEOUT {
+                return Err(error.context("does a process still use it?"));
             }
+            std::thread::sleep(Duration::from_millis(20));
         }
         self.mounted = false;
         Ok(())

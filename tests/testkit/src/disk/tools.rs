@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -77,12 +77,7 @@ pub(super) fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a OsS
     let path = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin:/sbin";
     let mut command = Command::new(program);
     command.args(arguments).env("PATH", path).stdin(Stdio::null()).stdout(Stdio::null());
-    let output = command.output().with_context(|| format!("{program} does not start"))?;
-    ensure!(
-        output.status.success(),
-        "{program}: {}: {}",
-        output.status,
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
+    let Output { status, stderr, .. } = command.output().with_context(|| format!("{program} does not start"))?;
+    ensure!(status.success(), "{program}: {status}: {}", String::from_utf8_lossy(&stderr).trim());
     Ok(())
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
+use parking_lot::Mutex;
 use prost::Message;
 
 use super::{Record, RecordSink};
@@ -37,7 +38,7 @@ impl Journal {
     pub fn record_request(&self, worker: u32, sequence: impl FnOnce() -> u64, operation: &Operation) -> u64 {
         let operation = v1::Operation { id: 0, timeout_ms: 0, operation: Some(operation.clone()) };
         let body = operation.encode_to_vec();
-        let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.0.lock();
         let sequence = sequence();
         append(&mut file, FRAME_REQUEST, worker, sequence, Moment::now(), &body);
         sequence
@@ -47,15 +48,13 @@ impl Journal {
     pub fn record_response(&self, worker: u32, sequence: u64, answer: &Answer) {
         let now = Moment::now();
         let body = v1::Answer { id: 0, answer: Some(answer.clone()) }.encode_to_vec();
-        let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        append(&mut file, FRAME_RESPONSE, worker, sequence, now, &body);
+        append(&mut self.0.lock(), FRAME_RESPONSE, worker, sequence, now, &body);
     }
 
     /// Records that the client stopped waiting for a response.
     pub fn record_abandoned(&self, worker: u32, sequence: u64) {
         let now = Moment::now();
-        let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        append(&mut file, FRAME_ABANDONED, worker, sequence, now, &[]);
+        append(&mut self.0.lock(), FRAME_ABANDONED, worker, sequence, now, &[]);
     }
 
     /// Reads a journal. Calls without a response have an unknown outcome. A torn last frame is ignored.
@@ -63,33 +62,22 @@ impl Journal {
         let mut reader = BufReader::new(File::open(path)?);
         let (mut recorders, mut records) = (BTreeMap::<u32, WireRecorder>::new(), Vec::new());
         while let Some(frame) = JournalFrame::read(&mut reader)? {
-            let new_recorder = || WireRecorder::new(frame.worker);
-            let decode_error = |error: &dyn std::error::Error| io::Error::other(format!("{}: {error}", path.display()));
-            match frame.kind {
+            let JournalFrame { kind, worker, sequence, timestamp, body } = frame;
+            let recorder = recorders.entry(worker).or_insert_with(|| WireRecorder::new(worker));
+            let decode_error = |error| io::Error::other(format!("{}: {error}", path.display()));
+            match kind {
                 FRAME_REQUEST => {
-                    let operation = v1::Operation::decode(&*frame.body).map_err(|error| decode_error(&error))?;
-                    if let Some(operation) = operation.operation {
-                        recorders
-                            .entry(frame.worker)
-                            .or_insert_with(new_recorder)
-                            .record_request(frame.timestamp, operation);
+                    if let Some(operation) = v1::Operation::decode(&*body).map_err(decode_error)?.operation {
+                        recorder.record_request(timestamp, operation);
                     }
                 }
                 FRAME_RESPONSE => {
-                    let answer = v1::Answer::decode(&*frame.body).map_err(|error| decode_error(&error))?;
-                    if let Some(answer) = answer.answer {
-                        recorders.entry(frame.worker).or_insert_with(new_recorder).record_response(
-                            frame.sequence,
-                            frame.timestamp,
-                            answer,
-                        );
+                    if let Some(answer) = v1::Answer::decode(&*body).map_err(decode_error)?.answer {
+                        recorder.record_response(sequence, timestamp, answer);
                     }
                 }
-                FRAME_ABANDONED => recorders
-                    .entry(frame.worker)
-                    .or_insert_with(new_recorder)
-                    .record_abandoned(frame.sequence, frame.timestamp),
-                _ => records.push(serde_json::from_slice(&frame.body)?),
+                FRAME_ABANDONED => recorder.record_abandoned(sequence, timestamp),
+                _ => records.push(serde_json::from_slice(&body)?),
             }
         }
         records.extend(recorders.values().flat_map(WireRecorder::records));
@@ -100,8 +88,7 @@ impl Journal {
 impl RecordSink for Journal {
     fn push(&self, record: Record) {
         let body = serde_json::to_vec(&record).expect("a record is JSON");
-        let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        append(&mut file, FRAME_RECORD, record.worker, 0, Moment::now(), &body);
+        append(&mut self.0.lock(), FRAME_RECORD, record.worker, 0, Moment::now(), &body);
     }
 }
 

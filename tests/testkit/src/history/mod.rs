@@ -7,7 +7,7 @@ mod recorder;
 pub use journal::Journal;
 pub use record::COVERAGE_KINDS;
 pub use record::{Acquire, Call, FaultRecord, ObservedHolder, OpenSession, Record, Release, Renew, Response};
-pub use recorder::{PendingCall, RecordSink, Recorder};
+pub use recorder::{RecordSink, Recorder};
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
@@ -44,13 +44,8 @@ impl History {
 
     /// Writes the history as one JSON object per line.
     pub fn write(&self, mut writer: impl Write) -> io::Result<()> {
-        let lines = self
-            .records
-            .iter()
-            .cloned()
-            .map(HistoryLine::Record)
-            .chain(self.faults.iter().cloned().map(HistoryLine::Fault));
-        for line in lines {
+        let records = self.records.iter().cloned().map(HistoryLine::Record);
+        for line in records.chain(self.faults.iter().cloned().map(HistoryLine::Fault)) {
             serde_json::to_writer(&mut writer, &line)?;
             writer.write_all(b"\n")?;
         }
@@ -78,11 +73,15 @@ mod tests {
     #[test]
     fn history_round_trips_through_json_lines() {
         let recorder = Recorder::new();
-        let span = recorder.begin_call(3, "default/a");
-        span.end(
-            Call::Renew(Renew { lease: "00ff".into(), token: Some(7), ttl_ms: 1000 }),
-            Response::Renewed { left_ms: 1000 },
-        );
+        recorder.push(Record {
+            worker: 3,
+            lock: "default/a".into(),
+            invoked_at: Moment::now(),
+            first_sent_at: None,
+            completed_at: Some(Moment::now()),
+            call: Call::Renew(Renew { lease: "00ff".into(), token: Some(7), ttl_ms: 1000 }),
+            response: Response::Renewed { left_ms: 1000 },
+        });
         let fault = recorder.begin_fault("kill -9", Some(2));
         recorder.end_fault(fault);
         let history = recorder.take();

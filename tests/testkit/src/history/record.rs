@@ -48,6 +48,17 @@ impl Record {
             _ => None,
         }
     }
+
+    /// Returns the request id if this is a successful acquire that has one.
+    pub(crate) fn granted_request(&self) -> Option<RequestId> {
+        self.as_grant()?.0.request
+    }
+
+    /// Returns the record of a client that assumed at `moment` that it held a lock in the default namespace.
+    pub(crate) fn assumed_held(worker: u32, name: &str, token: u64, moment: Moment) -> Self {
+        let (lock, call, response) = (format!("default/{name}").into(), Call::AssumeHeld { token }, Response::Held);
+        Self { worker, lock, invoked_at: moment, first_sent_at: None, completed_at: Some(moment), call, response }
+    }
 }
 
 /// The kinds of calls and outcomes that a workload should cover.

@@ -19,11 +19,9 @@ use tokio::time::sleep;
 use turmoil::Sim;
 
 use super::clock::HostClock;
-use super::host::endpoint;
+use super::host::client_options;
 use super::monitor::Monitor;
-use super::net;
 use super::revocation_probe::{self, RevocationProbe};
-use super::world::INITIAL_NODES;
 use crate::access_changes::{change_access_with_retry, grant_access_change};
 
 /// Delay between changes, in ms.
@@ -81,24 +79,18 @@ impl AccessAdmin {
             let token_file = dir.join(format!("token-{number}"));
             SimPrincipal { number, name: format!("client-{number}"), token_file, token: AccessToken::generate() }
         };
-        let principals: Vec<SimPrincipal> =
-            (0..clients).filter(|number| Some(*number) != anonymous).map(principal).collect();
-        let mut options = ClientOptions::new((1..=INITIAL_NODES).map(endpoint));
-        options.clock = HostClock { offset: Duration::ZERO, drift_ppm: 0, starts_synchronized: false, wall_skew_s: 0 }
-            .into_client_clock();
-        options.dialer = net::dialer();
-        options.connect_timeout = Duration::from_secs(1);
+        let principals = (0..clients).filter(|number| Some(*number) != anonymous).map(principal).collect();
+        let mut options = client_options(HostClock::default());
         options.call_timeout = Duration::from_secs(2);
-        let (revocation_probe, change_counts) = (RevocationProbe::default(), Arc::default());
         let admin = Self {
             random,
             options,
             monitor,
             stop,
             principals,
-            revocation_probe,
+            revocation_probe: RevocationProbe::default(),
             is_auth_required: false,
-            change_counts,
+            change_counts: Arc::default(),
         };
         admin.principals.iter().for_each(|principal| admin.write_token_file(principal));
         admin
@@ -106,10 +98,7 @@ impl AccessAdmin {
 
     /// Returns the path of a client's token file, or `None` if the client is anonymous.
     pub(super) fn token_file(&self, number: u32) -> Option<PathBuf> {
-        self.principals
-            .iter()
-            .find(|principal| principal.number == number)
-            .map(|principal| principal.token_file.clone())
+        Some(self.principals.iter().find(|principal| principal.number == number)?.token_file.clone())
     }
 
     /// Returns the number of changes made, by kind.
@@ -121,9 +110,8 @@ impl AccessAdmin {
     pub(super) fn add_hosts(&self, sim: &mut Sim<'_>) {
         let admin = self.clone();
         sim.host(HOST_NAME, move || admin.clone().run());
-        let (revocation_probe, options, monitor) =
-            (self.revocation_probe.clone(), self.options.clone(), self.monitor.clone());
-        sim.host(revocation_probe::HOST_NAME, move || revocation_probe.clone().run(options.clone(), monitor.clone()));
+        let (probe, options, monitor) = (self.revocation_probe.clone(), self.options.clone(), self.monitor.clone());
+        sim.host(revocation_probe::HOST_NAME, move || probe.clone().run(options.clone(), monitor.clone()));
     }
 
     async fn run(mut self) -> turmoil::Result {

@@ -54,7 +54,7 @@ impl SkewedClock {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HostClock {
     /// The clock's reading at the start of the simulation.
     pub(super) offset: Duration,

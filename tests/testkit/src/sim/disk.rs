@@ -80,9 +80,7 @@ impl SimLog {
             WalRecord::Commit(through) => self.state.committed = Some(*through),
         }
     }
-}
 
-impl SimLog {
     /// Returns the index up to which the purged entries are known to be committed. A snapshot can also purge
     /// uncommitted entries left by an earlier leader.
     fn committed_through(&self, purged: &BTreeMap<u64, (StoredLogId, StoredPayload)>, through: StoredLogId) -> u64 {
@@ -92,8 +90,8 @@ impl SimLog {
     }
 }
 
-/// The entire contents of a stopped node's disk.
-#[derive(Clone)]
+/// The entire contents of a node's disk.
+#[derive(Clone, Default)]
 pub(super) struct DiskContents {
     log: SimLog,
     commit_marker: Vec<u8>,
@@ -113,16 +111,12 @@ type RowChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 struct DiskState {
     options: DiskOptions,
     random: StdRng,
-    /// The synced log. `log` is this plus `unsynced_records`.
-    durable_log: SimLog,
+    /// The contents as last synced.
+    durable: DiskContents,
+    /// The contents as last written: `durable` plus `unsynced_records`, `unsynced_rows` and the latest commit marker.
+    written: DiskContents,
     unsynced_records: Vec<WalRecord>,
-    log: SimLog,
-    /// The commit marker as last synced. `commit_marker` is the marker as last written.
-    durable_commit_marker: Vec<u8>,
-    commit_marker: Vec<u8>,
-    durable_rows: BTreeMap<Vec<u8>, Vec<u8>>,
     unsynced_rows: Vec<RowChanges>,
-    rows: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Multiplier for the sync latency.
     slowdown: u32,
     /// While set, syncs do not complete.
@@ -152,14 +146,10 @@ impl SimDisk {
         Self(Arc::new(Mutex::new(DiskState {
             options,
             random: StdRng::seed_from_u64(seed),
-            durable_log: SimLog::default(),
+            durable: DiskContents::default(),
+            written: DiskContents::default(),
             unsynced_records: Vec::new(),
-            log: SimLog::default(),
-            durable_commit_marker: Vec::new(),
-            commit_marker: Vec::new(),
-            durable_rows: BTreeMap::new(),
             unsynced_rows: Vec::new(),
-            rows: BTreeMap::new(),
             slowdown: 1,
             paused: false,
             failing: false,
@@ -193,6 +183,13 @@ impl SimDisk {
         self.inner().sync_count
     }
 
+    fn write(&self, record: WalRecord) -> io::Result<()> {
+        let mut inner = self.inner();
+        inner.written.log.apply(&record);
+        inner.unsynced_records.push(record);
+        Ok(())
+    }
+
     /// Simulates a crash, leaving only the data that the node finds on restart.
     pub(super) fn crash(&self, kind: CrashKind) {
         let inner = &mut *self.inner();
@@ -203,38 +200,31 @@ impl SimDisk {
         let kept = inner.random.random_range(0..=inner.unsynced_records.len());
         let kept = if std::mem::take(&mut inner.has_lost_writes) { 0 } else { kept };
         for record in std::mem::take(&mut inner.unsynced_records).into_iter().take(kept) {
-            inner.durable_log.apply(&record);
+            inner.durable.log.apply(&record);
         }
-        inner.log = inner.durable_log.clone();
         let kept = inner.random.random_range(0..=inner.unsynced_rows.len());
         for batch in std::mem::take(&mut inner.unsynced_rows).into_iter().take(kept) {
-            write_rows(&mut inner.durable_rows, batch);
+            write_rows(&mut inner.durable.rows, batch);
         }
-        inner.rows = inner.durable_rows.clone();
-        match kind {
-            CrashKind::ProcessKill => inner.durable_commit_marker = inner.commit_marker.clone(),
-            CrashKind::PowerLoss if inner.random.random() => inner.durable_commit_marker = inner.commit_marker.clone(),
-            CrashKind::PowerLoss => inner.commit_marker = inner.durable_commit_marker.clone(),
+        if kind == CrashKind::ProcessKill || inner.random.random() {
+            inner.durable.commit_marker = inner.written.commit_marker.clone();
         }
+        inner.written = inner.durable.clone();
     }
 
     /// Replaces the disk with an empty one and returns the old contents. Committed entries are kept for the checker.
     pub(super) fn wipe(&self) -> DiskContents {
-        let archive = {
-            let mut log = self.inner().log.clone();
-            if let Some(committed) = log.state.committed {
-                log.apply(&WalRecord::Purge(committed));
-            }
-            log.archive
-        };
-        let log = SimLog { archive, ..SimLog::default() };
-        self.replace_contents(DiskContents { log, commit_marker: Vec::new(), rows: BTreeMap::new() })
+        let mut log = self.inner().written.log.clone();
+        if let Some(committed) = log.state.committed {
+            log.apply(&WalRecord::Purge(committed));
+        }
+        let log = SimLog { archive: log.archive, ..SimLog::default() };
+        self.replace_contents(DiskContents { log, ..DiskContents::default() })
     }
 
     /// Returns a copy of the disk's contents. The node must be down.
     pub(super) fn contents(&self) -> DiskContents {
-        let inner = self.inner();
-        DiskContents { log: inner.log.clone(), commit_marker: inner.commit_marker.clone(), rows: inner.rows.clone() }
+        self.inner().written.clone()
     }
 
     /// Replaces the disk's contents and returns the old ones.
@@ -244,35 +234,25 @@ impl SimDisk {
         inner.unsynced_records.clear();
         inner.unsynced_rows.clear();
         inner.has_lost_writes = false;
-        (inner.durable_log, inner.durable_commit_marker, inner.durable_rows) =
-            (new.log.clone(), new.commit_marker.clone(), new.rows.clone());
-        DiskContents {
-            log: std::mem::replace(&mut inner.log, new.log),
-            commit_marker: std::mem::replace(&mut inner.commit_marker, new.commit_marker),
-            rows: std::mem::replace(&mut inner.rows, new.rows),
-        }
+        inner.durable = new.clone();
+        std::mem::replace(&mut inner.written, new)
     }
 
     /// Returns a disk with every entry that this node ever stored and did not truncate, including purged entries. Gaps
     /// are filled from `others`.
     pub(super) fn with_full_log(&self, others: &[Self]) -> Self {
-        let (options, mut log) = {
-            let inner = self.inner();
-            (inner.options, inner.log.clone())
-        };
+        let mut log = self.inner().written.log.clone();
         let purged = log.state.purged.take().map_or(0, StoredLogId::index);
         let mut entries = std::mem::take(&mut log.archive);
         for other in others {
-            let other = other.inner();
-            for (index, entry) in
-                other.log.archive.iter().chain(&other.log.entries).filter(|(index, _)| **index <= purged)
-            {
+            let other = &other.inner().written.log;
+            for (index, entry) in other.archive.iter().chain(&other.entries).filter(|(index, _)| **index <= purged) {
                 entries.entry(*index).or_insert_with(|| entry.clone());
             }
         }
         log.entries.append(&mut entries);
-        let archive = Self::new(options, 0);
-        archive.inner().log = log;
+        let archive = Self::new(self.inner().options, 0);
+        archive.inner().written.log = log;
         archive
     }
 }
@@ -306,32 +286,23 @@ impl Backend for SimDisk {
 
     fn discard_checkpoint(&self, _: &Path) -> io::Result<()> {
         let mut inner = self.inner();
-        inner.rows.clear();
-        inner.durable_rows.clear();
+        inner.written.rows.clear();
+        inner.durable.rows.clear();
         inner.unsynced_rows.clear();
-        Ok(())
-    }
-}
-
-impl SimDisk {
-    fn write(&self, record: WalRecord) -> io::Result<()> {
-        let mut inner = self.inner();
-        inner.log.apply(&record);
-        inner.unsynced_records.push(record);
         Ok(())
     }
 }
 
 impl Wal for SimDisk {
     fn state(&self) -> WalState {
-        self.inner().log.state
+        self.inner().written.log.state
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<(StoredLogId, StoredPayload)>> {
         let inner = self.inner();
         let mut bytes = 0;
         let mut entries: Vec<(StoredLogId, StoredPayload)> = Vec::new();
-        for entry in inner.log.entries.range(from..to).map(|(_, entry)| entry) {
+        for entry in inner.written.log.entries.range(from..to).map(|(_, entry)| entry) {
             bytes += entry.1.len();
             if bytes > bytes_max && !entries.is_empty() {
                 break;
@@ -393,7 +364,7 @@ impl Wal for SimDisk {
                     inner.sync_count += 1;
                     let covered = if inner.options.drops_syncs || inner.has_lost_writes { 0 } else { covered };
                     for record in inner.unsynced_records.drain(..covered) {
-                        inner.durable_log.apply(&record);
+                        inner.durable.log.apply(&record);
                     }
                     Ok(())
                 }
@@ -406,32 +377,32 @@ impl Wal for SimDisk {
 
 impl MarkerStorage for SimDisk {
     fn read(&self) -> io::Result<Vec<u8>> {
-        Ok(self.inner().commit_marker.clone())
+        Ok(self.inner().written.commit_marker.clone())
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut inner = self.inner();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let length = inner.commit_marker.len().max(offset + bytes.len());
-        inner.commit_marker.resize(length, 0);
-        inner.commit_marker[offset..offset + bytes.len()].copy_from_slice(bytes);
+        let length = inner.written.commit_marker.len().max(offset + bytes.len());
+        inner.written.commit_marker.resize(length, 0);
+        inner.written.commit_marker[offset..offset + bytes.len()].copy_from_slice(bytes);
         Ok(())
     }
 
     fn sync(&mut self) -> io::Result<()> {
         let mut inner = self.inner();
-        inner.durable_commit_marker = inner.commit_marker.clone();
+        inner.durable.commit_marker = inner.written.commit_marker.clone();
         Ok(())
     }
 }
 
 impl RowStore for SimDisk {
     fn is_empty(&self) -> Result<bool, CheckpointError> {
-        Ok(self.inner().rows.is_empty())
+        Ok(self.inner().written.rows.is_empty())
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, CheckpointError> {
-        Ok(self.inner().rows.get(key).cloned())
+        Ok(self.inner().written.rows.get(key).cloned())
     }
 
     fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), CheckpointError> {
@@ -443,14 +414,14 @@ impl RowStore for SimDisk {
     fn apply(&self, batch: RowBatch) -> Result<(), CheckpointError> {
         let batch: RowChanges = batch.into_iter().collect();
         let mut inner = self.inner();
-        write_rows(&mut inner.rows, batch.clone());
+        write_rows(&mut inner.written.rows, batch.clone());
         inner.unsynced_rows.push(batch);
         Ok(())
     }
 
     fn scan(&self, prefix: &[u8]) -> Result<RowScan<'_>, CheckpointError> {
         let inner = self.inner();
-        let rows = inner.rows.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
+        let rows = inner.written.rows.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
         let rows: Vec<_> = rows.map(|(key, value)| Ok((key.clone(), value.clone()))).collect();
         Ok(Box::new(rows.into_iter()))
     }
@@ -458,7 +429,7 @@ impl RowStore for SimDisk {
     fn flush(&self) -> Result<(), CheckpointError> {
         let inner = &mut *self.inner();
         for batch in inner.unsynced_rows.drain(..) {
-            write_rows(&mut inner.durable_rows, batch);
+            write_rows(&mut inner.durable.rows, batch);
         }
         Ok(())
     }

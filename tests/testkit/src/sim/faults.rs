@@ -146,33 +146,14 @@ impl FromStr for SimFault {
 
     fn from_str(name: &str) -> Result<Self, String> {
         let known = || Self::ALL.map(|fault| fault.to_string()).join(", ");
-        Self::ALL
-            .into_iter()
-            .find(|fault| fault.to_string() == name)
-            .ok_or_else(|| format!("no fault is named {name:?}: {}", known()))
+        let found = Self::ALL.into_iter().find(|fault| fault.to_string() == name);
+        found.ok_or_else(|| format!("no fault is named {name:?}: {}", known()))
     }
 }
 
 impl fmt::Display for SimFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = match self {
-            Self::Kill => "kill",
-            Self::PowerCut => "power-cut",
-            Self::KillAll => "kill-all",
-            Self::PowerCutAll => "power-cut-all",
-            Self::Isolate => "isolate",
-            Self::Delay => "delay",
-            Self::Deaf => "deaf",
-            Self::Mute => "mute",
-            Self::Bridge => "bridge",
-            Self::Loss => "loss",
-            Self::Slow => "slow",
-            Self::SlowDisk => "slow-disk",
-            Self::DiskPause => "disk-pause",
-            Self::FailingDisk => "failing-disk",
-            Self::ClientCut => "client-cut",
-            Self::ClientKill => "client-kill",
-        };
-        f.pad(name)
+        // Writes the kebab-case name of the variant.
+        self.serialize(f)
     }
 }

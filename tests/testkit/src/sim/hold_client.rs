@@ -17,7 +17,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::{sleep, timeout};
-use tonic::{Response, Status};
+use tonic::Response;
 
 use super::monitor::Monitor;
 use crate::clock::Moment;
@@ -45,13 +45,8 @@ pub(super) struct HoldClient {
 
 impl HoldClient {
     pub(super) fn new(options: &ClientOptions, random: StdRng, monitor: Monitor) -> Self {
-        Self {
-            connections: ConnectionPool::new(options),
-            random,
-            monitor,
-            has_stray_requests: false,
-            reported_violations: BTreeSet::new(),
-        }
+        let connections = ConnectionPool::new(options);
+        Self { connections, random, monitor, has_stray_requests: false, reported_violations: BTreeSet::new() }
     }
 
     pub(super) async fn run(mut self) {
@@ -90,11 +85,8 @@ impl HoldClient {
         if newest.wait_ms.is_none() {
             self.check(left_ms.is_none(), "a hold that gave up its position got the lock", lock);
         } else if let Some(left_ms) = left_ms.filter(|_| !self.has_stray_requests) {
-            self.check(
-                left_ms <= QUEUE_POSITION_TTL_MS_MAX,
-                "an absent client was granted more than its position",
-                lock,
-            );
+            let is_capped = left_ms <= QUEUE_POSITION_TTL_MS_MAX;
+            self.check(is_capped, "an absent client was granted more than its position", lock);
             self.check(left_ms <= newest.ttl_ms, "the grant does not have the newest TTL", lock);
         } else if left_ms.is_none() {
             let until = guaranteed_until.min(released.plus_ms(newest.ttl_ms));
@@ -162,7 +154,7 @@ impl HoldClient {
     /// Retries a call on random nodes until it succeeds.
     async fn call_with_retry<T>(
         &mut self,
-        call: impl AsyncFn(AuthChannel) -> Result<Response<T>, Status>,
+        call: impl AsyncFn(AuthChannel) -> tonic::Result<Response<T>>,
     ) -> (Moment, T) {
         loop {
             let node = self.random.random_range(0..self.connections.node_count());

@@ -1,6 +1,5 @@
 //! The programs that run on simulated hosts: complete nodes and workload clients.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +46,16 @@ pub(super) fn http_address(id: u64) -> String {
     format!("{}:{HTTP_PORT}", node_name(id))
 }
 
+/// Returns the options for a client of the initial nodes on the simulated network.
+pub(super) fn client_options(clock: HostClock) -> ClientOptions {
+    let mut options = ClientOptions::new((1..=INITIAL_NODES).map(endpoint));
+    options.clock = clock.into_client_clock();
+    options.dialer = net::dialer();
+    options.connect_timeout = Duration::from_secs(1);
+    options.call_timeout = Duration::from_secs(5);
+    options
+}
+
 /// Everything needed to run one simulated node.
 #[derive(Clone)]
 pub(super) struct NodeHost {
@@ -89,7 +98,7 @@ impl NodeHost {
             data_dir: data_dir(&root_dir, id),
             peer_address: address(id),
             client_address: endpoint(id),
-            peers: (1..=highest_node).map(|id| (id, address(id))).collect::<BTreeMap<_, _>>(),
+            peers: (1..=highest_node).map(|id| (id, address(id))).collect(),
             bootstrap: true,
             join: id > INITIAL_NODES,
             restore: None,
@@ -145,7 +154,6 @@ impl NodeHost {
 #[derive(Clone)]
 pub(super) struct ClientHost {
     pub(super) number: u32,
-    pub(super) endpoints: Vec<String>,
     /// The client's access token file, if any.
     pub(super) token_file: Option<PathBuf>,
     pub(super) clock: HostClock,
@@ -160,13 +168,8 @@ impl ClientHost {
     pub(super) async fn run(self, worker: u32, wire_recorder: Arc<WireRecorder>) -> turmoil::Result {
         self.monitor.log(format_args!("client {} starts as worker {worker}", self.number));
         while !self.stop.is_cancelled() {
-            let mut options = ClientOptions::new(self.endpoints.iter().cloned());
-            options.clock = self.clock.into_client_clock();
-            options.dialer = net::dialer();
-            options.connect_timeout = Duration::from_secs(1);
-            options.call_timeout = Duration::from_secs(5);
             // The client already has all endpoints. Discovery requests would change the runs of known seeds.
-            options = workload::spread_over_nodes(options.without_discovery(), self.number);
+            let mut options = workload::spread_over_nodes(client_options(self.clock).without_discovery(), self.number);
             if let Some(file) = &self.token_file {
                 options = options.with_token_file(file)?;
             }

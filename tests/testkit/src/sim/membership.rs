@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_consensus::Readiness;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
@@ -53,14 +52,8 @@ impl MembershipDriver {
         let next_change_step = random.random_range(CHANGE_INTERVAL_STEPS);
         let operator = Operator::default();
         world.add_operator(&operator, &mut random);
-        Self {
-            random,
-            operator,
-            next_change_step,
-            in_progress: None,
-            change_counts: BTreeMap::new(),
-            is_bootstrapped: false,
-        }
+        let change_counts = BTreeMap::new();
+        Self { random, operator, next_change_step, in_progress: None, change_counts, is_bootstrapped: false }
     }
 
     /// Returns the number of changes made, by kind.
@@ -76,9 +69,7 @@ impl MembershipDriver {
     pub(super) fn poll_change(&mut self, world: &mut World<'_>, step: u64) {
         let Some((change, node)) = self.in_progress else { return };
         let is_done = match change {
-            MembershipChange::Rejoined | MembershipChange::Joined => {
-                world.monitor.node(node).is_some_and(|node| node.readiness() == Readiness::Ready)
-            }
+            MembershipChange::Rejoined | MembershipChange::Joined => world.monitor.is_ready(node),
             MembershipChange::Removed => self.operator.is_idle() && world.monitor.has_exited(node),
             MembershipChange::StaleDataRejected => world.monitor.has_exited(node),
             MembershipChange::LeadershipTransferred => self.operator.is_idle(),
@@ -107,8 +98,8 @@ impl MembershipDriver {
         }
         // A node can only join a bootstrapped cluster. Until the bootstrap entry is replicated, wiping the node that
         // wrote it loses it permanently (found by seed 5046).
-        let is_ready = |id: &u64| world.monitor.node(*id).is_some_and(|node| node.readiness() == Readiness::Ready);
-        self.is_bootstrapped |= 2 * world.nodes.keys().filter(|id| is_ready(id)).count() > world.nodes.len();
+        self.is_bootstrapped |=
+            2 * world.nodes.keys().filter(|id| world.monitor.is_ready(**id)).count() > world.nodes.len();
         if !self.is_bootstrapped {
             return;
         }

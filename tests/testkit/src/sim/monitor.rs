@@ -1,34 +1,22 @@
 //! State shared by all hosts and the simulation driver: the trace, and the invariants that are checked at every step.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
 
-use leasehold_consensus::{ApplyObserver, Node};
+use leasehold_consensus::{ApplyObserver, Node, Readiness};
 use leasehold_state_machine::{Event, StateMachine};
+use parking_lot::Mutex;
 
 use super::clock;
 
 /// Violations beyond this number appear only in the trace.
 const VIOLATIONS_MAX: usize = 20;
 
-/// All events in order. Two runs of the same seed produce byte-identical traces.
-#[derive(Debug, Default)]
-pub(super) struct Trace {
-    lines: String,
-}
-
-impl Trace {
-    fn write_line(&mut self, message: fmt::Arguments<'_>) {
-        use fmt::Write as _;
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(self.lines, "{:>9} {message}", clock::elapsed().as_micros());
-    }
-}
-
 #[derive(Default)]
 struct MonitorState {
-    trace: Trace,
+    /// All events in order. Two runs of the same seed produce byte-identical traces.
+    trace: String,
     violations: Vec<String>,
     /// State hash and log time by log index.
     states_by_index: BTreeMap<u64, (u128, u64)>,
@@ -43,86 +31,96 @@ struct MonitorState {
     expected_exits: BTreeMap<u64, bool>,
 }
 
+impl MonitorState {
+    fn write_line(&mut self, message: fmt::Arguments<'_>) {
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(self.trace, "{:>9} {message}", clock::elapsed().as_micros());
+    }
+
+    fn record_violation(&mut self, message: String) {
+        self.write_line(format_args!("VIOLATION {message}"));
+        if self.violations.len() < VIOLATIONS_MAX {
+            self.violations.push(message);
+        }
+    }
+}
+
 /// Shared by all hosts of a simulation. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Monitor(Arc<Mutex<MonitorState>>);
 
 impl Monitor {
-    fn inner(&self) -> MutexGuard<'_, MonitorState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn log(&self, message: fmt::Arguments<'_>) {
-        self.inner().trace.write_line(message);
+        self.0.lock().write_line(message);
     }
 
     pub(super) fn record_violation(&self, message: String) {
-        let mut inner = self.inner();
-        inner.trace.write_line(format_args!("VIOLATION {message}"));
-        if inner.violations.len() < VIOLATIONS_MAX {
-            inner.violations.push(message);
-        }
+        self.0.lock().record_violation(message);
     }
 
     pub(super) fn violations(&self) -> Vec<String> {
-        self.inner().violations.clone()
+        self.0.lock().violations.clone()
     }
 
     pub(super) fn trace(&self) -> String {
-        self.inner().trace.lines.clone()
+        self.0.lock().trace.clone()
     }
 
     /// Stops comparing node states, which may legitimately differ at the same index from now on.
     pub(super) fn allow_divergence(&self) {
-        self.inner().allows_divergence = true;
+        self.0.lock().allows_divergence = true;
     }
 
     /// Returns the state hash and log time after this index, if any node reported them.
     pub(super) fn state_after(&self, index: u64) -> Option<(u128, u64)> {
-        self.inner().states_by_index.get(&index).copied()
+        self.0.lock().states_by_index.get(&index).copied()
     }
 
     /// Returns the number of terms in which a leader wrote entries.
     pub(super) fn terms(&self) -> usize {
-        self.inner().terms.len()
+        self.0.lock().terms.len()
     }
 
     pub(super) fn record_node_started(&self, id: u64, node: Node) {
-        self.inner().nodes.insert(id, node);
+        self.0.lock().nodes.insert(id, node);
     }
 
     pub(super) fn record_node_stopped(&self, id: u64) {
-        let mut inner = self.inner();
+        let mut inner = self.0.lock();
         inner.nodes.remove(&id);
         inner.last_applied.remove(&id);
     }
 
     /// Allows a node to exit because its data directory no longer belongs to a member.
     pub(super) fn expect_exit(&self, id: u64) {
-        self.inner().expected_exits.insert(id, false);
+        self.0.lock().expected_exits.insert(id, false);
     }
 
     /// Records that a node exited because it is not a member. Returns false if that exit was not expected.
     pub(super) fn record_exit_if_expected(&self, id: u64) -> bool {
-        self.inner().expected_exits.get_mut(&id).map(|has_exited| *has_exited = true).is_some()
+        self.0.lock().expected_exits.get_mut(&id).map(|has_exited| *has_exited = true).is_some()
     }
 
     pub(super) fn has_exited(&self, id: u64) -> bool {
-        self.inner().expected_exits.get(&id) == Some(&true)
+        self.0.lock().expected_exits.get(&id) == Some(&true)
     }
 
     /// Call this when the node has a valid data directory again.
     pub(super) fn clear_expected_exit(&self, id: u64) {
-        self.inner().expected_exits.remove(&id);
+        self.0.lock().expected_exits.remove(&id);
     }
 
     pub(super) fn node(&self, id: u64) -> Option<Node> {
-        self.inner().nodes.get(&id).cloned()
+        self.0.lock().nodes.get(&id).cloned()
+    }
+
+    pub(super) fn is_ready(&self, id: u64) -> bool {
+        self.node(id).is_some_and(|node| node.readiness() == Readiness::Ready)
     }
 
     /// Returns the nodes that consider themselves the leader.
     pub(super) fn leaders(&self) -> Vec<u64> {
-        let nodes: Vec<(u64, Node)> = self.inner().nodes.iter().map(|(id, node)| (*id, node.clone())).collect();
+        let nodes: Vec<(u64, Node)> = self.0.lock().nodes.iter().map(|(id, node)| (*id, node.clone())).collect();
         nodes.iter().filter(|(id, node)| *node.leader().borrow() == Some(*id)).map(|(id, _)| *id).collect()
     }
 
@@ -136,32 +134,27 @@ impl Monitor {
         let Some(entry) = state.applied() else { return };
         let index = entry.index;
         let (hash, now) = (state.peek_state_hash(), state.now().0);
-        let mut violations = Vec::new();
-        {
-            let inner = &mut *self.inner();
-            inner.terms.insert(entry.leader.term);
-            inner.trace.write_line(format_args!("node {id} applied {index} now {now} hash {hash:032x}"));
-            if inner.allows_divergence {
-                return;
-            }
-            match inner.states_by_index.get(&index) {
-                Some((known, _)) if *known != hash => violations.push(format!(
-                    "C1: node {id} has state {hash:032x} after index {index}, another node had {known:032x}"
-                )),
-                Some(_) => {}
-                None => {
-                    let before = inner.states_by_index.range(..index).next_back().map(|(_, (_, now))| *now);
-                    if before.is_some_and(|before| before > now) {
-                        violations.push(format!("C11: log time goes back to {now} ms at index {index}"));
-                    }
-                    inner.states_by_index.insert(index, (hash, now));
+        let mut inner = self.0.lock();
+        inner.terms.insert(entry.leader.term);
+        inner.write_line(format_args!("node {id} applied {index} now {now} hash {hash:032x}"));
+        if inner.allows_divergence {
+            return;
+        }
+        match inner.states_by_index.get(&index).copied() {
+            Some((known, _)) if known != hash => inner.record_violation(format!(
+                "C1: node {id} has state {hash:032x} after index {index}, another node had {known:032x}"
+            )),
+            Some(_) => {}
+            None => {
+                if inner.states_by_index.range(..index).next_back().is_some_and(|(_, (_, before))| *before > now) {
+                    inner.record_violation(format!("C11: log time goes back to {now} ms at index {index}"));
                 }
-            }
-            if inner.last_applied.insert(id, index).is_some_and(|before| before > index) {
-                violations.push(format!("C1: node {id} applies index {index} after a later one"));
+                inner.states_by_index.insert(index, (hash, now));
             }
         }
-        violations.into_iter().for_each(|message| self.record_violation(message));
+        if inner.last_applied.insert(id, index).is_some_and(|before| before > index) {
+            inner.record_violation(format!("C1: node {id} applies index {index} after a later one"));
+        }
     }
 }
 

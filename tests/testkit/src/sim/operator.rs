@@ -1,15 +1,14 @@
 //! A simulated operator, which removes nodes and transfers leadership using the same calls as the CLI.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_client::{ClientOptions, Error, remove_node, transfer_leader};
+use leasehold_client::{Error, remove_node, transfer_leader};
+use parking_lot::Mutex;
 
 use super::clock::HostClock;
-use super::host::endpoint;
+use super::host::client_options;
 use super::monitor::Monitor;
-use super::net;
-use super::world::INITIAL_NODES;
 
 /// Delay between polls for a command, and between retries.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -24,34 +23,26 @@ pub(super) enum OperatorCommand {
     TransferLeadership(Option<u64>),
 }
 
-/// Executes one command at a time. Cheap to clone.
+/// Executes one command at a time, and holds it until it has completed. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Operator(Arc<Mutex<Option<OperatorCommand>>>);
 
 impl Operator {
-    fn pending_command(&self) -> MutexGuard<'_, Option<OperatorCommand>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn submit(&self, command: OperatorCommand) {
-        *self.pending_command() = Some(command);
+        *self.0.lock() = Some(command);
     }
 
     /// Returns whether the last command has completed.
     pub(super) fn is_idle(&self) -> bool {
-        self.pending_command().is_none()
+        self.0.lock().is_none()
     }
 
     pub(super) async fn run(self, clock: HostClock, monitor: Monitor) -> turmoil::Result {
-        let mut options = ClientOptions::new((1..=INITIAL_NODES).map(endpoint));
-        options.clock = clock.into_client_clock();
-        options.dialer = net::dialer();
-        options.connect_timeout = Duration::from_secs(1);
-        options.call_timeout = Duration::from_secs(5);
+        let options = client_options(clock);
         let mut in_doubt = false;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let command = *self.pending_command();
+            let command = *self.0.lock();
             let is_done = match command {
                 None => continue,
                 Some(OperatorCommand::TransferLeadership(node)) => {
@@ -77,7 +68,7 @@ impl Operator {
             };
             if is_done {
                 in_doubt = false;
-                *self.pending_command() = None;
+                *self.0.lock() = None;
             }
         }
     }

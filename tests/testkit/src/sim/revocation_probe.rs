@@ -73,10 +73,8 @@ async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monit
                 let was_rejected = is_rejected.get();
                 match client.get("lock-0").await {
                     Ok(_) if was_rejected => {
-                        monitor.record_violation(format!(
-                            "C15: node {id} serves a token that another node knows to be revoked"
-                        ));
-                        return;
+                        let problem = format!("C15: node {id} serves a token that another node knows to be revoked");
+                        return monitor.record_violation(problem);
                     }
                     Err(Error::Refused { reason, .. }) if reason == REASON_TOKEN_UNKNOWN => is_rejected.set(true),
                     _ => {}

@@ -8,17 +8,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use leasehold_client::ClientOptions;
-use leasehold_consensus::Readiness;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
 use super::disk::CrashKind;
-use super::host::endpoint;
 use super::monitor::Monitor;
 use super::run::SimRun;
-use super::world::INITIAL_NODES;
 use crate::checker::{Recovery, Report, check_progress};
 use crate::clock::Moment;
 use crate::token_audit::{TokenAudit, acquire_token};
@@ -68,11 +65,12 @@ impl SimRun<'_> {
         if !self.world.can_roll_back() {
             return Ok(());
         }
-        self.world.monitor.allow_divergence();
+        let monitor = self.world.monitor.clone();
+        monitor.allow_divergence();
         let auditor = TokenAuditor::default();
-        let options = self.world.client_options(&mut random, (1..=INITIAL_NODES).map(endpoint));
-        let (host, monitor) = (auditor.clone(), self.world.monitor.clone());
-        self.world.sim.host(HOST_NAME, move || host.clone().run(options.clone(), monitor.clone()));
+        let options = self.world.client_options(&mut random);
+        let (host, host_monitor) = (auditor.clone(), monitor.clone());
+        self.world.sim.host(HOST_NAME, move || host.clone().run(options.clone(), host_monitor.clone()));
         self.run_until_granted(&auditor, 1, "before the copies")?;
 
         let mut nodes: Vec<u64> = self.world.nodes.keys().copied().collect();
@@ -85,25 +83,20 @@ impl SimRun<'_> {
         let (rolled_back, lagging) = (nodes[0], nodes[1]);
         match random.random_range(0..3) {
             0 => {
-                self.world.monitor.log(format_args!("node {rolled_back} gets an older copy while the others go on"));
-                self.world.crash_node(
-                    rolled_back,
-                    CrashKind::ProcessKill,
-                    self.step + random.random_range(DOWNTIME_STEPS),
-                );
+                monitor.log(format_args!("node {rolled_back} gets an older copy while the others go on"));
+                let until = self.step + random.random_range(DOWNTIME_STEPS);
+                self.world.crash_node(rolled_back, CrashKind::ProcessKill, until);
                 self.world.roll_back_node(rolled_back)?;
             }
             1 => {
-                self.world.monitor.log(format_args!("all nodes get older copies"));
+                monitor.log(format_args!("all nodes get older copies"));
                 for id in &nodes {
                     self.world.crash_node(*id, CrashKind::ProcessKill, self.step + random.random_range(DOWNTIME_STEPS));
                     self.world.roll_back_node(*id)?;
                 }
             }
             _ => {
-                self.world
-                    .monitor
-                    .log(format_args!("node {rolled_back} gets an older copy, and node {lagging} was away"));
+                monitor.log(format_args!("node {rolled_back} gets an older copy, and node {lagging} was away"));
                 self.world.crash_node(lagging, CrashKind::ProcessKill, u64::MAX);
                 self.run_until_granted(&auditor, random.random_range(GRANTS_PER_PHASE), "without a node")?;
                 for id in &nodes {
@@ -136,14 +129,9 @@ impl SimRun<'_> {
     /// Steps the simulation until the auditor has received `grants` more grants.
     fn run_until_granted(&mut self, auditor: &TokenAuditor, grants: u64, phase: &str) -> Result<()> {
         let (since, goal) = (Moment::now(), auditor.grants() + grants);
-        while auditor.grants() < goal {
-            if since.elapsed() > self.heal_timeout {
-                self.world
-                    .monitor
-                    .record_violation(format!("C13: no lock is granted within {:?} {phase}", self.heal_timeout));
-                return Ok(());
-            }
-            self.step()?;
+        if !self.step_while(since, |_| auditor.grants() < goal)? {
+            let problem = format!("C13: no lock is granted within {:?} {phase}", self.heal_timeout);
+            self.world.monitor.record_violation(problem);
         }
         Ok(())
     }
@@ -151,11 +139,7 @@ impl SimRun<'_> {
     /// Checks that, with all nodes back, the cluster grants locks and converges.
     fn check_rollback_recovery(&mut self, auditor: &TokenAuditor) -> Result<()> {
         let healed_at = Moment::now();
-        let is_ready =
-            |run: &Self, id: &u64| run.world.monitor.node(*id).is_some_and(|node| node.readiness() == Readiness::Ready);
-        while healed_at.elapsed() <= self.heal_timeout && !self.world.nodes.keys().all(|id| is_ready(self, id)) {
-            self.step()?;
-        }
+        self.step_while(healed_at, |run| !run.world.nodes.keys().all(|id| run.world.monitor.is_ready(*id)))?;
         let before = auditor.grants();
         self.run_until_granted(auditor, 20, "after older copies were put back")?;
         let new_grants = auditor.grants() - before;

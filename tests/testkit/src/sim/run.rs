@@ -127,9 +127,8 @@ pub struct InjectedFault {
 impl InjectedFault {
     /// Returns every possible combination of fault and role.
     pub fn all() -> impl Iterator<Item = Self> {
-        SimFault::ALL
-            .into_iter()
-            .flat_map(|fault| fault.target_roles().iter().map(move |role| Self { fault, role: *role }))
+        let with_roles = |fault: SimFault| fault.target_roles().iter().map(move |role| Self { fault, role: *role });
+        SimFault::ALL.into_iter().flat_map(with_roles)
     }
 }
 
@@ -189,8 +188,6 @@ struct ActiveFault {
 
 pub(super) struct SimRun<'a> {
     pub(super) world: World<'a>,
-    without_faults: BTreeSet<SimFault>,
-    only_fault: Option<SimFault>,
     random: StdRng,
     pub(super) step: u64,
     /// Longer with distant sites, because a rejoining node needs dozens of round trips.
@@ -218,8 +215,6 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     let mut run = SimRun {
         heal_timeout: Duration::from_millis(world.topology.scale_steps(HEAL_MS_MAX)),
         world,
-        without_faults: options.without_faults.clone(),
-        only_fault: options.only_fault,
         random,
         step: 0,
         mean_fault_interval,
@@ -298,10 +293,7 @@ impl SimRun<'_> {
                 self.schedule_fault();
                 self.next_fault_step = self.step + self.random.random_range(1..self.mean_fault_interval * 2);
             }
-            let scheduled = std::mem::take(&mut self.scheduled);
-            let (due, later): (Vec<_>, Vec<_>) =
-                scheduled.into_iter().partition(|scheduled| scheduled.start_step <= self.step);
-            self.scheduled = later;
+            let due: Vec<_> = self.scheduled.extract_if(.., |scheduled| scheduled.start_step <= self.step).collect();
             due.into_iter().for_each(|scheduled| self.inject_unless_excluded(scheduled));
             if let Some(membership) = &mut self.membership {
                 membership.begin_change_if_due(&mut self.world, self.step);
@@ -318,20 +310,16 @@ impl SimRun<'_> {
     /// Picks the leader half of the time, if there is one, and otherwise a random node.
     fn pick_node(&mut self) -> u64 {
         let leader = self.world.monitor.leaders().first().copied();
-        match leader.filter(|_| self.random.random()) {
-            Some(leader) => leader,
-            None => {
-                let nodes = self.member_nodes();
-                let at = self.random.random_range(1..=nodes.len() as u64);
-                nodes[at as usize - 1]
-            }
-        }
+        leader.filter(|_| self.random.random()).unwrap_or_else(|| {
+            let nodes = self.member_nodes();
+            nodes[self.random.random_range(1..=nodes.len() as u64) as usize - 1]
+        })
     }
 
     /// Chooses a fault and schedules it, either immediately or after a period of slow disks.
     fn schedule_fault(&mut self) {
         let drawn = SimFault::random_weighted(&mut self.random);
-        let fault = self.only_fault.unwrap_or(drawn);
+        let fault = self.world.options.only_fault.unwrap_or(drawn);
         let node = self.pick_node();
         let duration_steps = fault.random_duration_steps(&mut self.random);
         let client = self.world.clients.keys().copied().choose(&mut self.random).unwrap_or(0);
@@ -339,22 +327,17 @@ impl SimRun<'_> {
         let mut drawn = ScheduledFault { start_step: self.step, fault, node, client, is_severe, duration_steps };
         if fault.is_crash() && self.random.random() {
             drawn.start_step += self.random.random_range(SLOW_DISK_BEFORE_CRASH_STEPS);
-            let duration_steps = drawn.start_step - self.step;
+            let (start_step, duration_steps) = (self.step, drawn.start_step - self.step);
+            let slow_disk = ScheduledFault { start_step, fault: SimFault::SlowDisk, duration_steps, ..drawn };
             for node in if fault.target_roles() == [TargetRole::Cluster] { self.member_nodes() } else { vec![node] } {
-                self.inject_unless_excluded(ScheduledFault {
-                    start_step: self.step,
-                    fault: SimFault::SlowDisk,
-                    node,
-                    duration_steps,
-                    ..drawn
-                });
+                self.inject_unless_excluded(ScheduledFault { node, ..slow_disk });
             }
         }
         self.scheduled.push(drawn);
     }
 
     fn inject_unless_excluded(&mut self, scheduled: ScheduledFault) {
-        if self.without_faults.contains(&scheduled.fault) {
+        if self.world.options.without_faults.contains(&scheduled.fault) {
             self.world.monitor.log(format_args!("{} of node {} is left out", scheduled.fault, scheduled.node));
         } else {
             self.inject_fault(scheduled);
@@ -366,11 +349,9 @@ impl SimRun<'_> {
         let role =
             if self.world.monitor.leaders().first() == Some(&node) { TargetRole::Leader } else { TargetRole::Follower };
         let role = if fault.target_roles().contains(&role) { role } else { fault.target_roles()[0] };
-        self.world
-            .monitor
-            .log(format_args!("{fault} begins: node {node}, client {client}, wide {is_severe}, until {end_step}"));
-        let record_index =
-            self.world.recorder.begin_fault(&fault.to_string(), (role != TargetRole::Cluster).then_some(node));
+        let World { monitor, recorder, .. } = &self.world;
+        monitor.log(format_args!("{fault} begins: node {node}, client {client}, wide {is_severe}, until {end_step}"));
+        let record_index = recorder.begin_fault(&fault.to_string(), (role != TargetRole::Cluster).then_some(node));
         self.active.push(ActiveFault { fault, node, client, is_severe, end_step, record_index });
         self.injected_faults.push(InjectedFault { fault, role });
         let all = self.member_nodes();
@@ -413,19 +394,14 @@ impl SimRun<'_> {
     }
 
     fn end_faults(&mut self, is_over: impl Fn(&ActiveFault, u64) -> bool) {
-        let step = self.step;
-        let (ended, active): (Vec<ActiveFault>, Vec<ActiveFault>) =
-            std::mem::take(&mut self.active).into_iter().partition(|active| is_over(active, step));
-        self.active = active;
+        let ended: Vec<ActiveFault> = self.active.extract_if(.., |active| is_over(active, self.step)).collect();
         let still_active: BTreeSet<SimFault> = self.active.iter().map(|active| active.fault).collect();
         for active in ended {
             self.world.monitor.log(format_args!("{} ends: node {}", active.fault, active.node));
             self.world.recorder.end_fault(active.record_index);
             match active.fault {
                 SimFault::Loss if !still_active.contains(&SimFault::Loss) => self.world.sim.set_fail_rate(0.0),
-                SimFault::Slow if !still_active.contains(&SimFault::Slow) => {
-                    self.world.set_latency(self.world.latency);
-                }
+                SimFault::Slow if !still_active.contains(&SimFault::Slow) => self.world.set_latency(self.world.latency),
                 SimFault::SlowDisk => self.world.with_disk(active.node, |disk| disk.set_slowdown(1)),
                 SimFault::DiskPause => self.world.with_disk(active.node, |disk| disk.set_paused(false)),
                 SimFault::FailingDisk => self.world.with_disk(active.node, |disk| disk.set_failing(false)),
@@ -461,10 +437,9 @@ impl SimRun<'_> {
                 }
                 SimFault::PowerCutAll => {
                     for (at, id) in nodes.iter().enumerate() {
-                        let others = nodes[at + 1..].iter().copied().map(node_name);
-                        others
-                            .chain(clients.iter().cloned())
-                            .for_each(|other| add_fault(&node_name(*id), &other, LinkFault::Partitioned));
+                        for other in nodes[at + 1..].iter().copied().map(node_name).chain(clients.iter().cloned()) {
+                            add_fault(&node_name(*id), &other, LinkFault::Partitioned);
+                        }
                     }
                 }
                 SimFault::Isolate => others.iter().for_each(|other| add_fault(&node, other, LinkFault::Partitioned)),
@@ -504,18 +479,17 @@ impl SimRun<'_> {
         for scheduled in std::mem::take(&mut self.scheduled) {
             self.world.monitor.log(format_args!("{} comes too late", scheduled.fault));
         }
-        for host_state in self.world.nodes.values_mut() {
-            host_state.down_until_step = host_state.down_until_step.map(|until| until.min(self.step + 1));
-        }
-        for host_state in self.world.clients.values_mut() {
-            host_state.down_until_step = host_state.down_until_step.map(|until| until.min(self.step + 1));
-        }
+        let nodes = self.world.nodes.values_mut().map(|node| &mut node.down_until_step);
+        let clients = self.world.clients.values_mut().map(|client| &mut client.down_until_step);
+        nodes.chain(clients).flatten().for_each(|until| *until = (*until).min(self.step + 1));
         let (healed_at, granted) = (Moment::now(), self.world.grant_count());
-        self.step_until(healed_at, "clients get grants again", |world| {
-            world.grant_count() >= granted + GRANTS_AFTER_HEAL
-        })?;
-        self.wait_for_membership_change(healed_at)?;
         let time_limit = self.heal_timeout;
+        let goal = granted + GRANTS_AFTER_HEAL;
+        self.step_until(healed_at, "clients get grants again", |world| world.grant_count() >= goal)?;
+        if !self.step_while(healed_at, |run| run.membership.as_ref().is_some_and(|membership| !membership.is_idle()))? {
+            let problem = format!("the members did not settle within {time_limit:?} of the faults' end");
+            self.world.monitor.record_violation(problem);
+        }
         let recovery = |world: &World<'_>| Recovery {
             healed_at,
             converged_at: Moment::now(),
@@ -533,38 +507,23 @@ impl SimRun<'_> {
         Ok(recovery(&self.world))
     }
 
-    /// Steps the simulation until the last membership change has completed.
-    fn wait_for_membership_change(&mut self, healed: Moment) -> Result<()> {
-        while self.membership.as_ref().is_some_and(|membership| !membership.is_idle()) {
-            if healed.elapsed() > self.heal_timeout {
-                self.world.monitor.record_violation(format!(
-                    "the members did not settle within {:?} of the faults' end",
-                    self.heal_timeout
-                ));
-                return Ok(());
-            }
-            self.step()?;
+    /// Steps the simulation until `done` returns true or `heal_timeout` is exceeded. On timeout it stops just past the
+    /// limit, so that the progress check fails.
+    fn step_until(&mut self, healed: Moment, goal: &str, done: impl Fn(&mut World<'_>) -> bool) -> Result<()> {
+        if !self.step_while(healed, |run| !done(&mut run.world))? {
+            self.world.monitor.log(format_args!("not within {:?} of the faults' end: {goal}", self.heal_timeout));
         }
         Ok(())
     }
 
-    /// Steps the simulation until `done` returns true or `heal_timeout` is exceeded. On timeout it stops just past the
-    /// limit, so that the progress check fails.
-    fn step_until(
-        &mut self,
-        healed: Moment,
-        description: &str,
-        mut done: impl FnMut(&mut World<'_>) -> bool,
-    ) -> Result<()> {
-        while !done(&mut self.world) {
-            if healed.elapsed() > self.heal_timeout {
-                self.world
-                    .monitor
-                    .log(format_args!("not within {:?} of the faults' end: {description}", self.heal_timeout));
-                return Ok(());
+    /// Steps the simulation while `is_pending` returns true. Returns false once `heal_timeout` has passed.
+    pub(super) fn step_while(&mut self, since: Moment, is_pending: impl Fn(&mut Self) -> bool) -> Result<bool> {
+        while is_pending(self) {
+            if since.elapsed() > self.heal_timeout {
+                return Ok(false);
             }
             self.step()?;
         }
-        Ok(())
+        Ok(true)
     }
 }

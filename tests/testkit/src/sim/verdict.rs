@@ -36,7 +36,8 @@ impl SimRun<'_> {
         let history = self.world.recorder.take();
         let mut text = Vec::new();
         history.write(&mut text)?;
-        self.world.monitor.log(format_args!("{}", String::from_utf8_lossy(&text)));
+        let monitor = &self.world.monitor;
+        monitor.log(format_args!("{}", String::from_utf8_lossy(&text)));
         // The running nodes have their data directories locked, so each log is dumped from a copy.
         let nodes = self.world.nodes.values().chain(self.world.removed_nodes.values());
         let disks: Vec<SimDisk> = nodes.map(|node| node.disk.clone()).collect();
@@ -50,9 +51,7 @@ impl SimRun<'_> {
             let mut dump = Vec::new();
             match dump_log_with_storage(&archive.storage(), &archive_dir, &mut dump) {
                 Ok(()) => logs.push(NodeLog::read(*id, dump.as_slice())?),
-                Err(error) => {
-                    self.world.monitor.record_violation(format!("the log of node {id} cannot be replayed: {error}"))
-                }
+                Err(error) => monitor.record_violation(format!("the log of node {id} cannot be replayed: {error}")),
             }
         }
         NodeLog::propagate_commits(&mut logs);
@@ -111,10 +110,8 @@ impl SimRun<'_> {
     pub(super) fn check_skewed_clock(&self) {
         let Some(skewed) = self.world.skewed_clock else { return };
         let changes = self.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default();
-        if self
-            .injected_faults
-            .iter()
-            .any(|injected| injected.fault.is_crash() || injected.fault == SimFault::FailingDisk)
+        let causes_restart = |fault: SimFault| fault.is_crash() || fault == SimFault::FailingDisk;
+        if self.injected_faults.iter().any(|injected| causes_restart(injected.fault))
             || changes.keys().any(|change| *change != MembershipChange::LeadershipTransferred)
         {
             return;
@@ -122,9 +119,8 @@ impl SimRun<'_> {
         let Some(node) = self.world.monitor.node(skewed.node) else { return };
         let (tokens_s, now_s) = (node.state().highest_counter() / TOKENS_PER_SECOND, clock::unix_time().as_secs());
         if tokens_s > now_s + 1 {
-            self.world
-                .monitor
-                .record_violation(format!("M100: tokens are {} s ahead because of {skewed:?}", tokens_s - now_s));
+            let ahead_s = tokens_s - now_s;
+            self.world.monitor.record_violation(format!("M100: tokens are {ahead_s} s ahead because of {skewed:?}"));
         }
     }
 }

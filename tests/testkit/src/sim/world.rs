@@ -18,10 +18,9 @@ use super::access::AccessAdmin;
 use super::clock::{HostClock, SkewedClock};
 use super::disk::{CrashKind, DiskContents, DiskOptions, SimDisk};
 use super::hold_client::{self, HoldClient};
-use super::host::{ClientHost, NodeHost, client_name, data_dir, endpoint, node_name};
+use super::host::{ClientHost, NodeHost, client_name, client_options, data_dir, node_name};
 use super::links::{HostPair, LinkFault, LinkFaults};
 use super::monitor::Monitor;
-use super::net;
 use super::operator::{self, Operator};
 use super::run::SimOptions;
 use super::topology::Topology;
@@ -79,7 +78,7 @@ pub(super) struct World<'a> {
     pub(super) latency: Duration,
     pub(super) topology: Topology,
     pub(super) skewed_clock: Option<SkewedClock>,
-    options: SimOptions,
+    pub(super) options: SimOptions,
     root_dir: PathBuf,
     tuning: Tuning,
 }
@@ -160,17 +159,15 @@ impl World<'_> {
         workload.locks = random.random_range(LOCK_COUNT);
         workload.sends_duplicates = cluster_level >= LEVEL_RESEND_TRACKING;
         for number in 0..options.clients {
-            world.add_client(number, options, &workload, random);
+            world.add_client(number, &workload, random);
         }
         world
     }
 
     fn add_node(&mut self, id: u64, level_max: u32, random: &mut StdRng) {
         let longest = Duration::from_micros(random.random_range(300..8_000));
-        let disk = SimDisk::new(
-            DiskOptions { sync_latency: (Duration::from_micros(200), longest), drops_syncs: self.options.lying_disks },
-            random.random(),
-        );
+        let sync_latency = (Duration::from_micros(200), longest);
+        let disk = SimDisk::new(DiskOptions { sync_latency, drops_syncs: self.options.lying_disks }, random.random());
         let host = NodeHost {
             id,
             highest_node: id.max(INITIAL_NODES),
@@ -258,17 +255,8 @@ impl World<'_> {
     }
 
     /// Returns the options for an additional client.
-    pub(super) fn client_options(
-        &self,
-        random: &mut StdRng,
-        endpoints: impl IntoIterator<Item = String>,
-    ) -> ClientOptions {
-        let mut options = ClientOptions::new(endpoints).without_discovery();
-        options.clock = random_clock(self.options.clock_ppm, random).into_client_clock();
-        options.dialer = net::dialer();
-        options.connect_timeout = Duration::from_secs(1);
-        options.call_timeout = Duration::from_secs(5);
-        options
+    pub(super) fn client_options(&self, random: &mut StdRng) -> ClientOptions {
+        client_options(random_clock(self.options.clock_ppm, random))
     }
 
     /// Returns the members whose wiped data can be swapped back in.
@@ -291,13 +279,13 @@ impl World<'_> {
     }
 
     pub(super) fn add_operator(&mut self, operator: &Operator, random: &mut StdRng) {
-        let (operator, clock, monitor) =
-            (operator.clone(), random_clock(self.options.clock_ppm, random), self.monitor.clone());
+        let clock = random_clock(self.options.clock_ppm, random);
+        let (operator, monitor) = (operator.clone(), self.monitor.clone());
         self.sim.host(operator::HOST_NAME, move || operator.clone().run(clock, monitor.clone()));
     }
 
     fn add_hold_client(&mut self, mut random: StdRng) {
-        let options = self.client_options(&mut random, (1..=INITIAL_NODES).map(endpoint));
+        let options = self.client_options(&mut random);
         let (monitor, stop) = (self.monitor.clone(), self.stop.clone());
         self.sim.host(hold_client::HOST_NAME, move || {
             let (hold_client, stop) = (HoldClient::new(&options, random.clone(), monitor.clone()), stop.clone());
@@ -308,12 +296,11 @@ impl World<'_> {
         });
     }
 
-    fn add_client(&mut self, number: u32, options: &SimOptions, workload: &WorkloadOptions, random: &mut StdRng) {
+    fn add_client(&mut self, number: u32, workload: &WorkloadOptions, random: &mut StdRng) {
         let host = ClientHost {
             number,
-            endpoints: (1..=INITIAL_NODES).map(endpoint).collect(),
             token_file: self.admin.as_ref().and_then(|admin| admin.token_file(number)),
-            clock: random_clock(options.clock_ppm, random),
+            clock: random_clock(self.options.clock_ppm, random),
             workload: workload.clone(),
             recorder: self.recorder.clone(),
             stop: self.stop.clone(),
@@ -342,14 +329,12 @@ impl World<'_> {
 
     pub(super) fn restart_due_hosts(&mut self, step: u64) {
         for (id, host) in &mut self.nodes {
-            if host.down_until_step.is_some_and(|until| until <= step) {
-                host.down_until_step = None;
+            if host.down_until_step.take_if(|until| *until <= step).is_some() {
                 self.sim.bounce(node_name(*id));
             }
         }
         for (number, host) in &mut self.clients {
-            if host.down_until_step.is_some_and(|until| until <= step) {
-                host.down_until_step = None;
+            if host.down_until_step.take_if(|until| *until <= step).is_some() {
                 self.sim.bounce(client_name(*number));
             }
         }
@@ -369,10 +354,9 @@ impl World<'_> {
     }
 
     pub(super) fn unexpectedly_stopped_nodes(&mut self) -> Vec<u64> {
-        let up: Vec<u64> =
-            self.nodes.iter().filter(|(_, node)| node.down_until_step.is_none()).map(|(id, _)| *id).collect();
+        let up = self.nodes.iter().filter(|(_, node)| node.down_until_step.is_none()).map(|(id, _)| *id);
         let ended = |id: &u64| !self.monitor.has_exited(*id) && !self.sim.is_host_running(node_name(*id));
-        up.into_iter().filter(ended).collect()
+        up.filter(ended).collect()
     }
 
     /// Calls `action` on a node's disk if the node is still a member.
@@ -383,8 +367,7 @@ impl World<'_> {
     }
 
     pub(super) fn all_clients_done(&mut self) -> bool {
-        let numbers: Vec<u32> = self.clients.keys().copied().collect();
-        numbers.into_iter().all(|number| !self.sim.is_host_running(client_name(number)))
+        self.clients.keys().all(|number| !self.sim.is_host_running(client_name(*number)))
     }
 
     pub(super) fn set_link_faults(&mut self, desired: BTreeMap<HostPair, LinkFault>) {
@@ -398,10 +381,8 @@ impl World<'_> {
 
     /// Returns the current state of each node. A node that is down reports no leader.
     pub(super) fn final_node_states(&self) -> BTreeMap<u64, FinalNodeState> {
-        self.nodes
-            .keys()
-            .map(|id| (*id, self.monitor.node(*id).map(|node| final_node_state(&node)).unwrap_or_default()))
-            .collect()
+        let state_of = |id| self.monitor.node(id).map(|node| final_node_state(&node)).unwrap_or_default();
+        self.nodes.keys().map(|id| (*id, state_of(*id))).collect()
     }
 }
 
@@ -423,11 +404,8 @@ fn copy_dir(from: &Path, to: &Path) -> Result<()> {
 fn final_node_state(node: &Node) -> FinalNodeState {
     let leader = *node.leader().borrow();
     let state = node.state();
-    FinalNodeState {
-        leader,
-        applied: state.applied().map_or(0, |entry| entry.index),
-        hash: Some(format!("{:032x}", state.peek_state_hash())),
-    }
+    let applied = state.applied().map_or(0, |entry| entry.index);
+    FinalNodeState { leader, applied, hash: Some(format!("{:032x}", state.peek_state_hash())) }
 }
 
 fn random_clock(ppm: u32, random: &mut StdRng) -> HostClock {

@@ -133,7 +133,7 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
         Answer::Acquire(v1::AcquireResponse { result: Some(result) }) => result,
         // A request that the node had already forwarded or queued continues after the node stops.
         Answer::Error(error) if error.reason == REASON_STOPPING => return Response::Unknown,
-        other => return failure_response(Some(other)),
+        other => return failure_response(other),
     };
     match result {
         AcquireResult::Granted(granted) => match granted.grants.iter().find(|grant| grant.name == name) {

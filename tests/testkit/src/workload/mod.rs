@@ -67,13 +67,11 @@ impl WorkloadOptions {
     /// Returns the defaults: 8 clients, 4 locks, lease TTLs of 1 to 2 s, and a session TTL of 1.5 s.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let session_ttl = Duration::from_millis(1_500);
-        let (clients, locks, ttl_ms) = (8, 4, (1_000, 2_000));
         Self {
-            clients,
-            locks,
-            ttl_ms,
-            session_ttl,
+            clients: 8,
+            locks: 4,
+            ttl_ms: (1_000, 2_000),
+            session_ttl: Duration::from_millis(1_500),
             pinned_client_per_endpoint: false,
             seed,
             sends_duplicates: true,
@@ -116,7 +114,7 @@ pub async fn connect_and_run_worker(
 }
 
 /// A running set of clients.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Workload {
     recorder: Recorder,
     wire_recorders: Vec<Arc<WireRecorder>>,
@@ -143,14 +141,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Workload {
     /// Connects the clients and starts their workers.
     pub async fn start(endpoints: &[String], options: &WorkloadOptions, recorder: &Recorder) -> Result<Self> {
-        let stop = CancellationToken::new();
-        let mut workload = Self {
-            recorder: recorder.clone(),
-            wire_recorders: Vec::new(),
-            clients: Vec::new(),
-            tasks: JoinSet::new(),
-            stop,
-        };
+        let mut workload = Self { recorder: recorder.clone(), ..Self::default() };
         let pinned = endpoints.chunks(1).filter(|_| options.pinned_client_per_endpoint);
         let unpinned = (0..options.clients).map(|_| endpoints);
         for (number, endpoints) in (0..).zip(unpinned.chain(pinned)) {
@@ -160,17 +151,15 @@ impl Workload {
             client_options.session_ttl = options.session_ttl;
             client_options.observer = Some(wire.clone());
             workload.wire_recorders.push(wire);
+            let (sink, stop) = (Arc::new(recorder.clone()), workload.stop.clone());
             if number < options.clients && is_raw_grpc_client(number) {
-                let (options, sink, stop) = (options.clone(), Arc::new(recorder.clone()), workload.stop.clone());
-                workload
-                    .tasks
-                    .spawn(async move { run_raw_grpc_client(number, &client_options, &options, sink, stop).await });
+                let options = options.clone();
+                let run = async move { run_raw_grpc_client(number, &client_options, &options, sink, stop).await };
+                workload.tasks.spawn(run);
                 continue;
             }
             let client = Client::connect(client_options).await?;
-            let worker = Worker::new(number, client.clone(), options, Arc::new(recorder.clone()));
-            let stop = workload.stop.clone();
-            workload.tasks.spawn(async move { worker.run(stop).await });
+            workload.tasks.spawn(Worker::new(number, client.clone(), options, sink).run(stop));
             workload.clients.push(client);
         }
         Ok(workload)
@@ -205,10 +194,8 @@ impl Workload {
             client.settle(SETTLE_TIMEOUT).await;
             client.close();
         }
-        for wire in self.wire_recorders.drain(..) {
-            for record in wire.records() {
-                self.recorder.push(record);
-            }
+        for record in self.wire_recorders.drain(..).flat_map(|wire| wire.records()) {
+            self.recorder.push(record);
         }
         self.recorder.take()
     }

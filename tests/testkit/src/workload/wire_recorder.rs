@@ -8,6 +8,7 @@ use leasehold_client::Observer;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use leasehold_state_machine::{Mode, RequestId};
+use tonic::Code;
 
 use super::acquires::{self, AcquireSend};
 use crate::clock::Moment;
@@ -66,7 +67,7 @@ impl WireRecorder {
 
     /// Records the response to the operation with this sequence number.
     pub(crate) fn record_response(&self, number: u64, at: Moment, answer: Answer) {
-        if is_grant(&answer) {
+        if matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(_)) })) {
             self.grant_count.fetch_add(1, Ordering::Relaxed);
         }
         let mut sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
@@ -114,68 +115,46 @@ impl WireRecorder {
 
     fn add_records(&self, records: &mut Vec<Record>, send: &SentOperation, operation: &Operation, lookup: &IdLookup) {
         let answer = send.answer.as_ref().map(|(_, answer)| answer);
-        let responded_at = send.answer.as_ref().map(|(at, _)| *at);
-        let mut push = |lock: Arc<str>, call: Call, response: Response| {
-            records.push(self.new_record(lock, send.sent_at, responded_at, call, response));
+        // `at` is the position of the lock or lease within the operation.
+        let mut push = |lock: Arc<str>, call: Call, at: usize| {
+            let response = to_response(operation, answer, at);
+            let completed_at = send.answer.as_ref().map(|(time, _)| *time).filter(|_| response != Response::Unknown);
+            let (worker, invoked_at, first_sent_at) = (self.worker, send.sent_at, Some(send.sent_at));
+            records.push(Record { worker, lock, invoked_at, first_sent_at, completed_at, call, response });
         };
         let no_lock = || Arc::<str>::from("");
         match operation {
             Operation::OpenSession(request) => {
-                let response = match answer {
-                    Some(Answer::OpenSession(opened)) => Response::Opened { left_ms: opened.ttl_ms },
-                    other => failure_response(other),
-                };
                 let call = OpenSession { session: request.session.as_str().into(), ttl_ms: request.ttl_ms };
-                push(no_lock(), Call::OpenSession(call), response);
+                push(no_lock(), Call::OpenSession(call), 0);
             }
             Operation::Renew(request) => {
                 for (at, requested) in request.leases.iter().enumerate() {
                     let Some((lock, call)) = lookup.resolve_renewal(requested) else { continue };
-                    push(lock, Call::Renew(call), renew_response(answer, at));
+                    push(lock, Call::Renew(call), at);
                 }
             }
             Operation::Release(request) => {
-                let locks = released_locks(request);
-                for (at, (name, token)) in locks.into_iter().enumerate() {
-                    let response = release_response(answer, at);
-                    push(qualified_lock_name(&request.namespace, name), Call::Release(Release { token }), response);
+                for (at, (name, token)) in released_locks(request).into_iter().enumerate() {
+                    push(qualified_lock_name(&request.namespace, name), Call::Release(Release { token }), at);
                 }
             }
             Operation::ForceRelease(request) => {
-                let response = match answer {
-                    Some(Answer::ForceRelease(released)) => Response::Released(released.released),
-                    other => failure_response(other),
-                };
                 let call = Call::ForceRelease(Release { token: request.token });
-                push(qualified_lock_name(&request.namespace, &request.name), call, response);
+                push(qualified_lock_name(&request.namespace, &request.name), call, 0);
             }
-            Operation::CloseLease(request) => {
-                let response = match answer {
-                    Some(Answer::CloseLease(closed)) => Response::Closed(closed.closed),
-                    other => failure_response(other),
-                };
-                push(no_lock(), Call::CloseLease(request.lease.as_str().into()), response);
-            }
+            Operation::CloseLease(request) => push(no_lock(), Call::CloseLease(request.lease.as_str().into()), 0),
             Operation::SetValue(request) => {
-                let response = match answer {
-                    Some(Answer::SetValue(set)) if set.set => Response::ValueSet { version: set.version },
-                    other => failure_response(other),
-                };
                 let call = Call::SetValue { token: request.token, version: request.version };
-                push(qualified_lock_name(&request.namespace, &request.name), call, response);
+                push(qualified_lock_name(&request.namespace, &request.name), call, 0);
             }
             Operation::Cancel(request) => {
                 let id = request.request_id.unwrap_or_default();
                 let id = RequestId { client: id.client, counter: id.counter };
-                let response = match answer {
-                    Some(Answer::Cancel(_)) => Response::Cancelled,
-                    other => failure_response(other),
-                };
-                let lock = lookup.locks_by_request.get(&id).cloned().unwrap_or_else(no_lock);
-                push(lock, Call::Cancel(id), response);
+                push(lookup.locks_by_request.get(&id).cloned().unwrap_or_else(no_lock), Call::Cancel(id), 0);
             }
             Operation::Get(request) if !request.stale => {
-                push(qualified_lock_name(&request.namespace, &request.name), Call::Get, read_response(answer));
+                push(qualified_lock_name(&request.namespace, &request.name), Call::Get, 0);
             }
             Operation::Acquire(_)
             | Operation::Get(_)
@@ -186,18 +165,6 @@ impl WireRecorder {
             | Operation::Watch(_)
             | Operation::StopWatch(_) => {}
         }
-    }
-
-    fn new_record(
-        &self,
-        lock: Arc<str>,
-        sent: Moment,
-        responded_at: Option<Moment>,
-        call: Call,
-        response: Response,
-    ) -> Record {
-        let completed_at = if response == Response::Unknown { None } else { responded_at };
-        Record { worker: self.worker, lock, invoked_at: sent, first_sent_at: Some(sent), completed_at, call, response }
     }
 }
 
@@ -237,9 +204,12 @@ impl IdLookup {
     }
 }
 
-fn renew_response(answer: Option<&Answer>, at: usize) -> Response {
-    match answer {
-        Some(Answer::Renew(renewed)) => match renewed.leases.get(at) {
+/// Returns the outcome of an operation other than an acquire, for the lock or lease at position `at` within it.
+fn to_response(operation: &Operation, answer: Option<&Answer>, at: usize) -> Response {
+    let Some(answer) = answer else { return Response::Unknown };
+    match (operation, answer) {
+        (Operation::OpenSession(_), Answer::OpenSession(opened)) => Response::Opened { left_ms: opened.ttl_ms },
+        (Operation::Renew(_), Answer::Renew(renewed)) => match renewed.leases.get(at) {
             Some(renewed) if renewed.alive && renewed.error.is_none() && !renewed.untouched => {
                 Response::Renewed { left_ms: renewed.ttl_ms }
             }
@@ -248,8 +218,23 @@ fn renew_response(answer: Option<&Answer>, at: usize) -> Response {
             }
             _ => Response::LeaseGone,
         },
-        other => failure_response(other),
+        (Operation::Release(_), Answer::Release(released)) => {
+            Response::Released(released.locks.get(at).map_or(released.released, |lock| lock.released))
+        }
+        (Operation::ForceRelease(_), Answer::ForceRelease(released)) => Response::Released(released.released),
+        (Operation::CloseLease(_), Answer::CloseLease(closed)) => Response::Closed(closed.closed),
+        (Operation::SetValue(_), Answer::SetValue(set)) if set.set => Response::ValueSet { version: set.version },
+        (Operation::Cancel(_), Answer::Cancel(_)) => Response::Cancelled,
+        (Operation::Get(_), Answer::Get(v1::GetResponse { lock: Some(lock) })) => {
+            Response::Read { revision: lock.revision, holders: lock.holders.iter().map(to_observed_holder).collect() }
+        }
+        _ => failure_response(answer),
     }
+}
+
+fn to_observed_holder(holder: &v1::Holder) -> ObservedHolder {
+    let mode = mode_from_proto(holder.mode(), holder.permits, holder.limit);
+    ObservedHolder { token: holder.token, left_ms: holder.left_ms, mode }
 }
 
 /// Returns the names and tokens in a release, in either its single-lock or multi-lock form.
@@ -260,29 +245,6 @@ fn released_locks(request: &v1::ReleaseRequest) -> Vec<(&str, u64)> {
     request.locks.iter().map(|lock| (lock.name.as_str(), lock.token)).collect()
 }
 
-fn release_response(answer: Option<&Answer>, at: usize) -> Response {
-    match answer {
-        Some(Answer::Release(released)) => {
-            Response::Released(released.locks.get(at).map_or(released.released, |lock| lock.released))
-        }
-        other => failure_response(other),
-    }
-}
-
-fn read_response(answer: Option<&Answer>) -> Response {
-    let holder = |holder: &v1::Holder| ObservedHolder {
-        token: holder.token,
-        left_ms: holder.left_ms,
-        mode: mode_from_proto(holder.mode(), holder.permits, holder.limit),
-    };
-    match answer {
-        Some(Answer::Get(v1::GetResponse { lock: Some(lock) })) => {
-            Response::Read { revision: lock.revision, holders: lock.holders.iter().map(holder).collect() }
-        }
-        other => failure_response(other),
-    }
-}
-
 pub(super) fn mode_from_proto(mode: v1::Mode, permits: u32, limit: u32) -> Mode {
     match mode {
         v1::Mode::Unspecified | v1::Mode::Exclusive => Mode::Exclusive,
@@ -291,22 +253,13 @@ pub(super) fn mode_from_proto(mode: v1::Mode, permits: u32, limit: u32) -> Mode 
     }
 }
 
-/// Classifies a missing, error or unexpected response as a definite failure or an unknown outcome.
-pub(super) fn failure_response(answer: Option<&Answer>) -> Response {
-    match answer {
-        None => Response::Unknown,
-        Some(Answer::Error(error)) => match tonic::Code::from(error.code) {
-            tonic::Code::Unknown | tonic::Code::DeadlineExceeded | tonic::Code::Cancelled | tonic::Code::Aborted => {
-                Response::Unknown
-            }
-            _ => Response::Failed { error: format!("{}: {}", error.reason, error.message).into() },
-        },
-        Some(other) => Response::Failed { error: format!("{other:?}").into() },
+/// Classifies an error or unexpected response as a definite failure or an unknown outcome.
+pub(super) fn failure_response(answer: &Answer) -> Response {
+    let Answer::Error(error) = answer else { return Response::Failed { error: format!("{answer:?}").into() } };
+    match Code::from(error.code) {
+        Code::Unknown | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => Response::Unknown,
+        _ => Response::Failed { error: format!("{}: {}", error.reason, error.message).into() },
     }
-}
-
-fn is_grant(answer: &Answer) -> bool {
-    matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(_)) }))
 }
 
 pub(super) fn qualified_lock_name(namespace: &str, name: &str) -> Arc<str> {

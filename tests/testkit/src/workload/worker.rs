@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_client::{
-    Actor, CancellationToken, Client, Error, Guard, LockSpec, MultiGuard, Shared, TryAcquire, Wait,
+    Actor, CancellationToken, Client, Error, Guard, LockSpec, MultiGuard, Shared, Token, TryAcquire, Wait,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::WorkloadOptions;
 use crate::clock::Moment;
-use crate::history::{Call, Record, RecordSink, Response};
+use crate::history::{Record, RecordSink};
 
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 const PERMITS_PER_POOL: u32 = 3;
@@ -98,10 +98,8 @@ impl Worker {
             // Dropping the future makes the client cancel the request.
             20..26 => {
                 let time_limit = Duration::from_millis(self.random.random_range(1..300));
-                match timeout(time_limit, lock.acquire()).await {
-                    Ok(guard) => self.hold(guard?, ttl).await,
-                    Err(_) => Ok(()),
-                }
+                let Ok(guard) = timeout(time_limit, lock.acquire()).await else { return Ok(()) };
+                self.hold(guard?, ttl).await
             }
             // The lock is never released, so its lease has to expire.
             _ => lock.acquire_raw(Wait::For(wait)).await.map(drop),
@@ -113,10 +111,8 @@ impl Worker {
         let lock = self.client.lock(name);
         if self.random.random_ratio(1, 4) {
             let time_limit = Duration::from_millis(self.random.random_range(1..300));
-            return match timeout(time_limit, lock.acquire()).await {
-                Ok(guard) => self.hold(guard?, self.options.session_ttl).await,
-                Err(_) => Ok(()),
-            };
+            let Ok(guard) = timeout(time_limit, lock.acquire()).await else { return Ok(()) };
+            return self.hold(guard?, self.options.session_ttl).await;
         }
         let Some(guard) = lock.acquire_timeout(wait).await? else { return Ok(()) };
         if self.random.random_ratio(1, 3) {
@@ -182,10 +178,8 @@ impl Worker {
         } else {
             self.client.locks(locks).acquire_timeout(wait).await?
         };
-        match guard {
-            Some(guard) => self.hold_multiple(guard).await,
-            None => Ok(()),
-        }
+        let Some(guard) = guard else { return Ok(()) };
+        self.hold_multiple(guard).await
     }
 
     /// Acquires a second lock while holding the first, which can deadlock. The requests name their actor, so the server
@@ -208,13 +202,8 @@ impl Worker {
     async fn force_release(&mut self) -> Result<(), Error> {
         let name = self.random_lock_name();
         let lock = self.client.get(&name).await?;
-        match lock.holders.first() {
-            Some(holder) => {
-                let token = leasehold_client::Token(holder.token);
-                self.client.force_release(&name, token, "the workload says so").await.map(drop)
-            }
-            None => Ok(()),
-        }
+        let Some(holder) = lock.holders.first() else { return Ok(()) };
+        self.client.force_release(&name, Token(holder.token), "the workload says so").await.map(drop)
     }
 
     /// Opens a separate session, acquires two locks in it, and closes the session right after dropping their guards.
@@ -256,13 +245,11 @@ impl Worker {
     }
 
     async fn release_or_drop<M>(&mut self, guard: Guard<M>) -> Result<(), Error> {
-        match self.random.random_range(0..10) {
-            0..8 => guard.release().await.map(drop),
-            _ => {
-                drop(guard);
-                Ok(())
-            }
+        if self.random.random_range(0..10) < 8 {
+            return guard.release().await.map(drop);
         }
+        drop(guard);
+        Ok(())
     }
 
     async fn hold_multiple(&mut self, guard: MultiGuard) -> Result<(), Error> {
@@ -270,7 +257,7 @@ impl Worker {
         let moment = Moment::now();
         if guard.is_held() {
             for grant in guard.grants() {
-                self.record_assumed_held(&grant.name, grant.token.0, moment);
+                self.sink.push(Record::assumed_held(self.number, &grant.name, grant.token.0, moment));
             }
         }
         guard.release().await.map(drop)
@@ -280,19 +267,7 @@ impl Worker {
         // Read the clock before the check: if the guard is held at the check, it was also held at this earlier time.
         let moment = Moment::now();
         if guard.is_held() {
-            self.record_assumed_held(guard.name(), guard.token().0, moment);
+            self.sink.push(Record::assumed_held(self.number, guard.name(), guard.token().0, moment));
         }
-    }
-
-    fn record_assumed_held(&self, name: &str, token: u64, moment: Moment) {
-        self.sink.push(Record {
-            worker: self.number,
-            lock: format!("default/{name}").into(),
-            invoked_at: moment,
-            first_sent_at: None,
-            completed_at: Some(moment),
-            call: Call::AssumeHeld { token },
-            response: Response::Held,
-        });
     }
 }

@@ -14,6 +14,7 @@ use leasehold_reference::are_compatible;
 use leasehold_state_machine::Mode;
 
 use super::super::facts::{Facts, TokenHistory};
+use super::super::intervals::BusyIntervals;
 use super::leases::LeaseIndex;
 use super::model::{LeaseNumber, Operation, TokenNumber};
 use super::search::Interval;
@@ -62,8 +63,7 @@ pub(super) fn build_lock_history<'a>(
         builder.add_grant(grant, superseded_at);
     }
     builder.leases();
-    let mut blockers = UnobservedBlockers::from_records(facts, leases, records);
-    blockers.build_index();
+    let blockers = unobserved_blockers(facts, leases, records);
     for record in records {
         builder.add_observation(record, &blockers);
     }
@@ -74,9 +74,7 @@ pub(super) fn build_lock_history<'a>(
 fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGrant<'a>> {
     let mut known: BTreeMap<u64, KnownGrant<'a>> = BTreeMap::new();
     for record in records {
-        let (Some((acquire, token, lease)), Some(granted_by)) = (record.as_grant(), record.completed_at) else {
-            continue;
-        };
+        let Some(((acquire, token, lease), granted_by)) = record.as_grant().zip(record.completed_at) else { continue };
         let grant = known.entry(token).or_insert(KnownGrant {
             token,
             mode: acquire.mode,
@@ -89,9 +87,8 @@ fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGr
         (grant.begin, grant.granted_by) = (grant.begin.min(record.invoked_at), grant.granted_by.min(granted_by));
     }
     for record in records {
-        let (Response::Read { holders, .. }, Some(completed_at)) = (&record.response, record.completed_at) else {
-            continue;
-        };
+        let Response::Read { holders, .. } = &record.response else { continue };
+        let Some(completed_at) = record.completed_at else { continue };
         for holder in holders {
             let grant = known.entry(holder.token).or_insert(KnownGrant {
                 token: holder.token,
@@ -111,18 +108,13 @@ fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGr
 /// Returns, for each grant, the time by which it had ended because a later conflicting grant had completed.
 fn superseded_times(known: &[KnownGrant<'_>]) -> Vec<Option<Moment>> {
     let mut earliest: BTreeMap<Mode, Moment> = BTreeMap::new();
-    let mut superseded_at: Vec<Option<Moment>> = known
-        .iter()
-        .rev()
-        .map(|grant| {
-            let others = earliest.iter().filter(|(mode, _)| !are_compatible(**mode, grant.mode));
-            let by = others.map(|(_, granted)| *granted).min();
-            let own = earliest.entry(grant.mode).or_insert(grant.granted_by);
-            *own = grant.granted_by.min(*own);
-            by
-        })
-        .collect();
-    superseded_at.reverse();
+    let mut superseded_at = vec![None; known.len()];
+    for (grant, superseded_at) in known.iter().zip(&mut superseded_at).rev() {
+        let others = earliest.iter().filter(|(mode, _)| !are_compatible(**mode, grant.mode));
+        *superseded_at = others.map(|(_, granted)| *granted).min();
+        let own = earliest.entry(grant.mode).or_insert(grant.granted_by);
+        *own = grant.granted_by.min(*own);
+    }
     superseded_at
 }
 
@@ -158,10 +150,8 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         let operation = Operation::Grant { token, mode: grant.mode, lease, replaces };
         self.add(operation, grant.begin, Some(grant.granted_by));
         let mut earliest_end = grant.lease.map_or(grant.begin, |lease| self.leases.earliest_expiry(lease, grant.begin));
-        let release_calls: Vec<&'a Record> =
-            grant.token_history.into_iter().flat_map(|history| history.release_calls.iter().copied()).collect();
         let (mut known_end, mut released) = (false, false);
-        for record in release_calls {
+        for &record in grant.token_history.into_iter().flat_map(|history| &history.release_calls) {
             match (&record.call, &record.response) {
                 (Call::Release(_) | Call::ForceRelease(_), Response::Released(true)) => {
                     // Two calls may both report success, but the grant was released only once.
@@ -187,32 +177,28 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         }
         earliest_end = earliest_end.min(grant.lease.map_or(FOREVER, |lease| self.leases.earliest_close(lease)));
         if !known_end {
-            self.add(
-                Operation::EndGrant(token),
-                earliest_end,
-                superseded_at.map(|superseded_at| superseded_at.max(earliest_end)),
-            );
+            self.add(Operation::EndGrant(token), earliest_end, superseded_at.map(|at| at.max(earliest_end)));
         }
     }
 
     /// Adds the closes and renewals of the leases that held the lock.
     fn leases(&mut self) {
         for (lease, number) in self.lease_numbers.clone() {
-            let lease_facts = self.leases.get(lease);
-            for record in lease_facts.into_iter().flat_map(|lease_facts| &lease_facts.successful_closes) {
+            let Some(lease_facts) = self.leases.get(lease) else { continue };
+            for record in &lease_facts.successful_closes {
                 self.add_completed(record, Operation::CloseLease(number));
             }
-            for record in lease_facts.into_iter().flat_map(|lease_facts| &lease_facts.failed_renewals) {
+            for record in &lease_facts.failed_renewals {
                 self.add_completed(record, Operation::LeaseGone(number));
             }
-            for record in lease_facts.into_iter().flat_map(|lease_facts| &lease_facts.single_lock_renewals) {
+            for record in &lease_facts.single_lock_renewals {
                 self.add_completed(record, Operation::LeaseAlive(number));
             }
         }
     }
 
     /// Adds the read-only operation that a record implies, if any.
-    fn add_observation(&mut self, record: &'a Record, blockers: &UnobservedBlockers) {
+    fn add_observation(&mut self, record: &'a Record, blockers: &BusyIntervals) {
         let Some(completed_at) = record.completed_at else { return };
         match (&record.call, &record.response) {
             (Call::Get, Response::Read { holders, .. }) => {
@@ -229,8 +215,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                 // Skip the assumption if a call that ends the grant had already started: the holder only finds out
                 // later.
                 let token_history = self.facts.tokens.get(token);
-                let release_calls =
-                    token_history.into_iter().flat_map(|token_history| self.facts.ending_calls(token_history));
+                let release_calls = token_history.into_iter().flat_map(|history| self.facts.ending_calls(history));
                 if let Some(number) = self.token_numbers.get(token)
                     && release_calls.map(|record| record.invoked_at).min().is_none_or(|first| first > record.invoked_at)
                 {
@@ -253,58 +238,38 @@ fn is_single_try_lock(acquire: &Acquire) -> bool {
     acquire.wait_ms.is_none() && acquire.lock_count == 1 && acquire.replaces.is_none()
 }
 
-/// Intervals during which something outside the model may have blocked the lock: a waiter, a grant whose response was
-/// lost, or a lock delay.
-#[derive(Default)]
-struct UnobservedBlockers(Vec<(Moment, Moment)>);
-
-impl UnobservedBlockers {
-    fn from_records(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&Record]) -> Self {
-        let mut blockers = Self::default();
-        for record in records {
-            let Call::Acquire(acquire) = &record.call else { continue };
-            let until = match &record.response {
-                // Until it was granted, the request was either waiting or not blocking at all. Its lock delay may
-                // follow the grant.
-                Response::Granted { .. } if acquire.lock_delay_ms > 0 => FOREVER,
-                Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(FOREVER),
-                Response::Granted { .. } => continue,
-                Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => continue,
-                Response::Held | Response::Deadlock | Response::WaitEnded | Response::Failed { .. } => {
-                    record.completed_at.unwrap_or(FOREVER)
-                }
-                // The lease may have expired and started the lock delay.
-                _ if acquire.lock_delay_ms > 0 => FOREVER,
-                Response::Ended { .. } => record.completed_at.unwrap_or(FOREVER),
-                _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(FOREVER),
-            };
-            blockers.0.push((record.invoked_at, until));
-        }
-        // A conversion inherits the lock delay of the grant it replaced. If that grant is unknown or itself a
-        // conversion, assume that it has one.
-        let delayed = |record: &&&Record| {
-            let replaced = record.as_grant().and_then(|(acquire, ..)| acquire.replaces);
-            replaced.is_some_and(|replaced| {
-                let before = facts.tokens.get(&replaced).and_then(|history| history.acquire()?.as_grant());
-                before.is_none_or(|(before, ..)| before.lock_delay_ms > 0 || before.replaces.is_some())
-            })
+/// Returns the intervals during which something outside the model may have blocked the lock: a waiter, a grant whose
+/// response was lost, or a lock delay.
+fn unobserved_blockers(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&Record]) -> BusyIntervals {
+    let mut blockers = Vec::new();
+    for record in records {
+        let Call::Acquire(acquire) = &record.call else { continue };
+        let until = match &record.response {
+            // Until it was granted, the request was either waiting or not blocking at all. Its lock delay may
+            // follow the grant.
+            Response::Granted { .. } if acquire.lock_delay_ms > 0 => FOREVER,
+            Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(FOREVER),
+            Response::Granted { .. } => continue,
+            Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => continue,
+            Response::Held | Response::Deadlock | Response::WaitEnded | Response::Failed { .. } => {
+                record.completed_at.unwrap_or(FOREVER)
+            }
+            // The lease may have expired and started the lock delay.
+            _ if acquire.lock_delay_ms > 0 => FOREVER,
+            Response::Ended { .. } => record.completed_at.unwrap_or(FOREVER),
+            _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(FOREVER),
         };
-        blockers.0.extend(records.iter().filter(delayed).map(|record| (record.invoked_at, FOREVER)));
-        blockers
+        blockers.push((record.invoked_at, until));
     }
-
-    /// Sorts the intervals and replaces each end with the running maximum, so that `overlaps` can use a binary search.
-    fn build_index(&mut self) {
-        self.0.sort_unstable();
-        let mut last = Moment::default();
-        for (_, end) in &mut self.0 {
-            last = last.max(*end);
-            *end = last;
-        }
-    }
-
-    fn overlaps(&self, from: Moment, until: Moment) -> bool {
-        let begun = self.0.partition_point(|(begin, _)| *begin <= until);
-        begun.checked_sub(1).is_some_and(|last| self.0[last].1 >= from)
-    }
+    // A conversion inherits the lock delay of the grant it replaced. If that grant is unknown or itself a
+    // conversion, assume that it has one.
+    let delayed = |record: &&&Record| {
+        let replaced = record.as_grant().and_then(|(acquire, ..)| acquire.replaces);
+        replaced.is_some_and(|replaced| {
+            let before = facts.tokens.get(&replaced).and_then(|history| history.acquire()?.as_grant());
+            before.is_none_or(|(before, ..)| before.lock_delay_ms > 0 || before.replaces.is_some())
+        })
+    };
+    blockers.extend(records.iter().filter(delayed).map(|record| (record.invoked_at, FOREVER)));
+    BusyIntervals::new(blockers)
 }

@@ -30,13 +30,8 @@ pub(super) struct LeaseIndex<'a> {
 
 impl<'a> LeaseIndex<'a> {
     pub(super) fn from_facts(facts: &Facts<'a>) -> Self {
-        let cancels = facts.records.iter().filter_map(|record| match (&record.call, &record.response) {
-            (Call::Cancel(request), Response::Cancelled) => Some((*request, record.completed_at?)),
-            _ => None,
-        });
-        let leases =
-            facts.leases.iter().map(|(lease, lease_history)| (*lease, LeaseFacts::from_history(lease_history)));
-        Self { leases: leases.collect(), canceled_at: cancels.collect() }
+        let leases = facts.leases.iter().map(|(lease, history)| (*lease, LeaseFacts::from_history(history)));
+        Self { leases: leases.collect(), canceled_at: facts.cancel_times() }
     }
 
     pub(super) fn get(&self, lease: &str) -> Option<&LeaseFacts<'a>> {
@@ -61,28 +56,23 @@ impl<'a> LeaseIndex<'a> {
 
 impl<'a> LeaseFacts<'a> {
     fn from_history(lease_history: &LeaseHistory<'a>) -> Self {
-        let mut lease =
-            Self { guaranteed_until: lease_history.guaranteed_until.map(|(until, _)| until), ..Self::default() };
+        let LeaseHistory { extensions, closes, guaranteed_until } = lease_history;
+        let mut lease = Self { guaranteed_until: guaranteed_until.map(|(until, _)| until), ..Self::default() };
         // The acquire that created a lease specifies its number of locks. A session can hold any number.
-        let is_single_lock = lease_history
-            .extensions
-            .iter()
-            .any(|record| record.as_grant().is_some_and(|(acquire, ..)| acquire.lock_count == 1));
-        for record in &lease_history.extensions {
+        let mut grants = extensions.iter().filter_map(|record| record.as_grant());
+        let is_single_lock = grants.any(|(acquire, ..)| acquire.lock_count == 1);
+        for record in extensions {
             match (&record.call, &record.response) {
                 (Call::Renew(_), Response::LeaseGone) => lease.failed_renewals.push(record),
                 (Call::Renew(_), Response::Renewed { .. }) if is_single_lock => lease.single_lock_renewals.push(record),
                 _ => {}
             }
         }
-        for record in &lease_history.closes {
+        for record in closes {
             match record.response {
                 Response::Closed(true) => lease.successful_closes.push(record),
                 Response::Failed { .. } => {}
-                _ => {
-                    lease.earliest_close =
-                        Some(lease.earliest_close.map_or(record.invoked_at, |at| at.min(record.invoked_at)))
-                }
+                _ => lease.earliest_close = lease.earliest_close.into_iter().chain([record.invoked_at]).min(),
             }
         }
         lease

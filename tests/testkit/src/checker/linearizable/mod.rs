@@ -50,9 +50,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             }
             SearchResult::Linearizable => report.record_passed(Linearizable, intervals.len()),
             SearchResult::NotLinearizable { stuck_operation, holders } => {
-                report.check(Linearizable, false, || {
-                    describe_violation(lock, &history.tokens, &intervals[stuck_operation], &holders)
-                });
+                let stuck = &intervals[stuck_operation];
+                report.check(Linearizable, false, || describe_violation(lock, &history.tokens, stuck, &holders));
             }
         }
         decided += 1;

@@ -45,8 +45,7 @@ impl Operation {
         let token = |number: &TokenNumber| tokens[*number as usize];
         match self {
             Self::Grant { token: granted, mode, replaces, .. } => {
-                let replaces =
-                    replaces.map(|replaced| format!(" in place of {}", token(&replaced))).unwrap_or_default();
+                let replaces = replaces.map(|old| format!(" in place of {}", token(&old))).unwrap_or_default();
                 format!("the grant of token {}{replaces} ({mode:?})", token(granted))
             }
             Self::EndGrant(ended) => format!("the end of token {}", token(ended)),
@@ -116,9 +115,7 @@ impl LockModel {
                     after
                 })
             }
-            Operation::EndGrant(token) => {
-                (*token < self.next_token).then(|| self.without(|holder| holder.token == *token))
-            }
+            Operation::EndGrant(token) => (*token < self.next_token).then(|| self.without(|held| held.token == *token)),
             Operation::Release(token) => self.is_held_by(*token).then(|| self.without(|holder| holder.token == *token)),
             Operation::CloseLease(lease) => Some(self.without(|holder| holder.lease == *lease)),
             observation => self.is_consistent_with(observation).then(|| self.clone()),
@@ -129,7 +126,7 @@ impl LockModel {
     pub(super) fn is_consistent_with(&self, observation: &Operation) -> bool {
         match observation {
             Operation::IsHolder(token) => self.is_held_by(*token),
-            Operation::IsNotHolder(token) => *token < self.next_token && !self.is_held_by(*token),
+            Operation::IsNotHolder(token) => self.has_ended(*token),
             Operation::LeaseAlive(lease) => self.holders.iter().any(|holder| holder.lease == *lease),
             Operation::LeaseGone(lease) => self.holders.iter().all(|holder| holder.lease != *lease),
             Operation::Denied(mode) => !self.can_grant(*mode),

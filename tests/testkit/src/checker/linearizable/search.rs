@@ -56,8 +56,8 @@ const HEAD: usize = 0;
 struct Search<'a> {
     intervals: &'a [Interval],
     events: Vec<Event>,
-    /// The indexes of each operation's start and end in `events`.
-    event_indexes: Vec<(usize, usize)>,
+    /// The index of each operation's end in `events`.
+    end_events: Vec<usize>,
     lock: LockModel,
     /// Number of operations that must still be linearized.
     remaining: usize,
@@ -137,14 +137,12 @@ impl<'a> Search<'a> {
             order.push((end.max(interval.begin), true, operation));
         }
         order.sort_unstable();
-        let mut event_indexes = vec![(0, 0); intervals.len()];
+        let mut end_events = vec![0; intervals.len()];
         let mut events = vec![Event { operation: usize::MAX, is_begin: false, previous: HEAD, next: HEAD }];
         for (_, ends, operation) in order {
             let at = events.len();
             if ends {
-                event_indexes[operation].1 = at;
-            } else {
-                event_indexes[operation].0 = at;
+                end_events[operation] = at;
             }
             events.push(Event { operation, is_begin: !ends, previous: at - 1, next: at + 1 });
         }
@@ -154,7 +152,7 @@ impl<'a> Search<'a> {
         events[HEAD].next = if last == HEAD { HEAD } else { HEAD + 1 };
         let remaining = intervals.iter().filter(|interval| interval.end.is_some()).count();
         let (lock, visited, frames) = (LockModel::default(), HashSet::new(), Vec::new());
-        Self { intervals, events, event_indexes, lock, remaining, linearized_hash: 0, visited, frames }
+        Self { intervals, events, end_events, lock, remaining, linearized_hash: 0, visited, frames }
     }
 
     /// Returns whether the operation should be tried in this pass.
@@ -244,7 +242,7 @@ impl<'a> Search<'a> {
             // An unlinked event still points to its successor. Skip the successor if it is the operation's own end,
             // which was unlinked too.
             at = self.events[at].next;
-            if is_consistent && at == self.event_indexes[operation].1 {
+            if is_consistent && at == self.end_events[operation] {
                 at = self.events[at].next;
             }
         }
@@ -256,7 +254,7 @@ impl<'a> Search<'a> {
         let operation = self.events[begin].operation;
         self.linearized_hash ^= hash_member(operation as u64, 0);
         self.remaining -= usize::from(self.intervals[operation].end.is_some());
-        for event in [begin, self.event_indexes[operation].1] {
+        for event in [begin, self.end_events[operation]] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = next;
             self.events[next].previous = previous;
@@ -268,7 +266,7 @@ impl<'a> Search<'a> {
         let operation = self.events[begin].operation;
         self.linearized_hash ^= hash_member(operation as u64, 0);
         self.remaining += usize::from(self.intervals[operation].end.is_some());
-        for event in [self.event_indexes[operation].1, begin] {
+        for event in [self.end_events[operation], begin] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = event;
             self.events[next].previous = event;

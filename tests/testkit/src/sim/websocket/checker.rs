@@ -77,15 +77,9 @@ impl HoldChecker {
     }
 
     pub(super) fn record_begin(&self, id: &str, lock: &str) {
-        let now = Moment::now();
-        let guarantee = HoldGuarantee {
-            lock: lock.to_owned(),
-            began_at: now,
-            queued_since: now,
-            grant: None,
-            guaranteed_until: Moment(0),
-        };
-        self.holds.lock().by_id.insert(id.to_owned(), guarantee);
+        let (lock, now) = (lock.to_owned(), Moment::now());
+        let hold = HoldGuarantee { lock, began_at: now, queued_since: now, grant: None, guaranteed_until: Moment(0) };
+        self.holds.lock().by_id.insert(id.to_owned(), hold);
     }
 
     pub(super) fn record_waiting(&self, id: &str, until: Moment) {

@@ -62,21 +62,11 @@ impl RawGrpcClient {
         let mut client = self.connections.lock_client(node, false).await?;
         let number = self.observer.as_ref().map(|observer| observer.sent(&operation));
         let answer = match operation {
-            Operation::OpenSession(body) => {
-                to_answer(client.open_session(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::OpenSession)
-            }
-            Operation::CloseLease(body) => {
-                to_answer(client.close_lease(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::CloseLease)
-            }
-            Operation::Renew(body) => {
-                to_answer(client.renew(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::Renew)
-            }
-            Operation::Release(body) => {
-                to_answer(client.release(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::Release)
-            }
-            Operation::Cancel(body) => {
-                to_answer(client.cancel_acquire(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::Cancel)
-            }
+            Operation::OpenSession(body) => to_answer(client.open_session(to_request(body)).await, Answer::OpenSession),
+            Operation::CloseLease(body) => to_answer(client.close_lease(to_request(body)).await, Answer::CloseLease),
+            Operation::Renew(body) => to_answer(client.renew(to_request(body)).await, Answer::Renew),
+            Operation::Release(body) => to_answer(client.release(to_request(body)).await, Answer::Release),
+            Operation::Cancel(body) => to_answer(client.cancel_acquire(to_request(body)).await, Answer::Cancel),
             other => unreachable!("foreign clients do not send {other:?}"),
         };
         match &answer {
@@ -96,6 +86,11 @@ impl RawGrpcClient {
             observer.answered(number, answer);
         }
     }
+}
+
+/// Builds the request for a call that does not wait for a lock.
+fn to_request<T>(body: T) -> Request<T> {
+    request_with_timeout(CALL_TIMEOUT, body)
 }
 
 /// Builds a request with a `grpc-timeout`.

@@ -48,7 +48,7 @@ impl RawGrpcClient {
         request: v1::AcquireRequest,
         first_sent_at: Arc<OnceLock<Moment>>,
     ) -> Option<v1::AcquireResponse> {
-        let client = self.connections.lock_client(plan.node, plan.dedicated_connection).await?;
+        let mut client = self.connections.lock_client(plan.node, plan.dedicated_connection).await?;
         first_sent_at.get_or_init(Moment::now);
         let number = self.observer.as_ref().map(|observer| observer.sent(&Operation::Acquire(request.clone())));
         // Record that the client stopped waiting, however this function exits.
@@ -61,7 +61,7 @@ impl RawGrpcClient {
             if plan.uses_stream {
                 acquire_over_stream(client, request, time_limit).await
             } else {
-                acquire_unary(client, request, time_limit).await
+                to_answer(client.acquire(request_with_timeout(time_limit, request)).await, Answer::Acquire)
             }
         };
         let answer = match plan.handling {
@@ -76,10 +76,8 @@ impl RawGrpcClient {
             return None;
         };
         self.record_response(plan.node, number, &answer);
-        match answer {
-            Answer::Acquire(response) => Some(response),
-            _ => None,
-        }
+        let Answer::Acquire(response) = answer else { return None };
+        Some(response)
     }
 }
 
@@ -93,18 +91,10 @@ impl Drop for AbandonOnDrop {
     }
 }
 
-async fn acquire_unary(mut client: LockStub, request: v1::AcquireRequest, time_limit: Duration) -> Option<Answer> {
-    to_answer(client.acquire(request_with_timeout(time_limit, request)).await, Answer::Acquire)
-}
-
 /// Sends an acquire on a new stream, which closes when this future completes or is dropped.
-async fn acquire_over_stream(
-    mut client: LockStub,
-    request: v1::AcquireRequest,
-    time_limit: Duration,
-) -> Option<Answer> {
+async fn acquire_over_stream(mut client: LockStub, request: v1::AcquireRequest, limit: Duration) -> Option<Answer> {
     let (sender, operations) = mpsc::channel(1);
-    let timeout_ms = u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX);
+    let timeout_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
     let operation = v1::Operation { id: 1, timeout_ms, operation: Some(Operation::Acquire(request)) };
     sender.try_send(v1::ConnectRequest { operations: vec![operation] }).ok()?;
     let mut answers = client.connect(ReceiverStream::new(operations)).await.ok()?.into_inner();

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::client::RawGrpcClient;
 use super::send::{ResponseHandling, SendPlan};
 use crate::clock::Moment;
-use crate::history::{Call, Record, RecordSink, Response};
+use crate::history::{Record, RecordSink};
 use crate::workload::WorkloadOptions;
 
 /// Delay between two sends of an acquire. It is short enough that the first response is usually still in flight.
@@ -86,8 +86,7 @@ impl ClientTask {
             if !ended && self.random.random() {
                 self.sends.abort_all();
             }
-            let pause = self.random_duration(1..30);
-            sleep(pause).await;
+            sleep(self.random_duration(1..30)).await;
         }
         self.sends.shutdown().await;
     }
@@ -203,8 +202,7 @@ impl ClientTask {
             self.abandon_acquire(&request, other_sends).await;
             return None;
         };
-        let local_deadline =
-            first_sent_at.get().filter(|_| !granted.confirm).map(|first_sent_at| first_sent_at.plus_ms(granted.ttl_ms));
+        let local_deadline = first_sent_at.get().filter(|_| !granted.confirm).map(|sent| sent.plus_ms(granted.ttl_ms));
         let (request, attempt) = (request.request_id, request.attempt.max(1));
         Some(HeldGrants { grants: granted.grants, lease: granted.lease, local_deadline, request, attempt, other_sends })
     }
@@ -216,12 +214,8 @@ impl ClientTask {
             7 => ResponseHandling::TimedOut(self.random_duration(5..100)),
             _ => ResponseHandling::Dropped(self.random_duration(1..60)),
         };
-        SendPlan {
-            node,
-            uses_stream: self.random.random(),
-            dedicated_connection: self.random.random_ratio(1, 8),
-            handling,
-        }
+        let uses_stream = self.random.random();
+        SendPlan { node, uses_stream, dedicated_connection: self.random.random_ratio(1, 8), handling }
     }
 
     /// Waits up to `time_limit` for the first grant of the current acquire. Returns `None` on timeout or once all of
@@ -271,8 +265,7 @@ impl ClientTask {
         }
         for _ in 0..self.random.random_range(1..4) {
             self.record_if_held(&held);
-            let hold_time = self.random_duration(1..60);
-            sleep(hold_time).await;
+            sleep(self.random_duration(1..60)).await;
         }
         self.record_if_held(&held);
         match self.random.random_range(0..10) {
@@ -305,15 +298,7 @@ impl ClientTask {
             return;
         }
         for grant in &held.grants {
-            self.sink.push(Record {
-                worker: self.worker,
-                lock: format!("default/{}", grant.name).into(),
-                invoked_at: moment,
-                first_sent_at: None,
-                completed_at: Some(moment),
-                call: Call::AssumeHeld { token: grant.token },
-                response: Response::Held,
-            });
+            self.sink.push(Record::assumed_held(self.worker, &grant.name, grant.token, moment));
         }
     }
 }
