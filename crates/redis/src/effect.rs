@@ -82,3 +82,5 @@ pub struct CommandRejection {
     /// The error reply, starting with its code ("ERR …").
     pub message: String,
 }
+
+pub(crate) type CommandResult<T> = Result<T, CommandRejection>;

@@ -13,7 +13,7 @@ mod writes;
 
 use bytes::Bytes;
 
-use crate::{CommandRejection, Entry, Reply, operation::Operation, text::printable};
+use crate::{CommandRejection, Entry, Reply, effect::CommandResult, operation::Operation, text::printable};
 
 /// The placeholder value of a key whose lock is in its lock delay. No client has this owner.
 static LOCK_DELAY_OWNER: Bytes = Bytes::from_static(b"leasehold:lock-delay");
@@ -80,12 +80,7 @@ impl<'a> Keyspace<'a> {
 
     /// Executes an operation. `from_client` means that all arguments were supplied by the client and none was read from
     /// a key.
-    pub(crate) fn execute(
-        &mut self,
-        operation: &Operation,
-        keys: &[usize],
-        from_client: bool,
-    ) -> Result<Reply, CommandRejection> {
+    pub(crate) fn execute(&mut self, operation: &Operation, keys: &[usize], from_client: bool) -> CommandResult<Reply> {
         let first = keys.first().copied().unwrap_or_default();
         match operation {
             Operation::Get => Ok(self.get(first)),

@@ -120,8 +120,7 @@ impl KeyOperation {
         match (name, rest) {
             ("get", _) => on_first_key(Operation::Get),
             ("strlen", _) => on_first_key(Operation::Strlen),
-            ("ttl", _) => on_first_key(Operation::Ttl { in_ms: false }),
-            ("pttl", _) => on_first_key(Operation::Ttl { in_ms: true }),
+            ("ttl" | "pttl", _) => on_first_key(Operation::Ttl { in_ms: name == "pttl" }),
             ("getrange" | "substr", [start, end]) => {
                 on_first_key(Operation::GetRange { start: parse_integer(start)?, end: parse_integer(end)? })
             }
@@ -151,34 +150,28 @@ impl KeyOperation {
     }
 }
 
-fn parse_set(value: &Bytes, mut options: &[Bytes]) -> Result<SetArgs, ArgumentError> {
+fn parse_set(value: &Bytes, options: &[Bytes]) -> Result<SetArgs, ArgumentError> {
     let syntax_error = || ArgumentError::invalid("syntax error");
     let mut condition = SetCondition::Always;
     let mut time: Option<(&Bytes, i64)> = None;
     let mut returns_previous = false;
-    while let Some((option, rest)) = options.split_first() {
-        options = rest;
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        let mut argument = || options.next().ok_or_else(syntax_error);
         match (printable_lowercase(option).as_str(), &condition, time) {
             ("nx", SetCondition::Always | SetCondition::IfAbsent, _) => condition = SetCondition::IfAbsent,
             ("xx", SetCondition::Always | SetCondition::IfPresent, _) => condition = SetCondition::IfPresent,
             ("ifeq", SetCondition::Always | SetCondition::IfEqual(_), _) => {
-                let (expected, rest) = rest.split_first().ok_or_else(syntax_error)?;
-                (condition, options) = (SetCondition::IfEqual(expected.clone()), rest);
+                condition = SetCondition::IfEqual(argument()?.clone());
             }
             ("get", _, _) => returns_previous = true,
-            ("ex", _, None | Some((_, MS_PER_SECOND))) => {
-                let (number, rest) = rest.split_first().ok_or_else(syntax_error)?;
-                (time, options) = (Some((number, MS_PER_SECOND)), rest);
-            }
-            ("px", _, None | Some((_, 1))) => {
-                let (number, rest) = rest.split_first().ok_or_else(syntax_error)?;
-                (time, options) = (Some((number, 1)), rest);
-            }
+            ("ex", _, None | Some((_, MS_PER_SECOND))) => time = Some((argument()?, MS_PER_SECOND)),
+            ("px", _, None | Some((_, 1))) => time = Some((argument()?, 1)),
             (name @ ("exat" | "pxat" | "keepttl"), _, _) => {
                 let name = name.to_ascii_uppercase();
-                return Err(ArgumentError::Unsupported(format!(
-                    "syntax error: the SET option {name} is not supported; set the TTL with EX or PX"
-                )));
+                let problem =
+                    format!("syntax error: the SET option {name} is not supported; set the TTL with EX or PX");
+                return Err(ArgumentError::Unsupported(problem));
             }
             // This includes IFNE, IFDEQ and IFDNE. Libraries fall back to their scripts on exactly this error.
             _ => return Err(syntax_error()),
@@ -190,12 +183,8 @@ fn parse_set(value: &Bytes, mut options: &[Bytes]) -> Result<SetArgs, ArgumentEr
 
 /// Builds the `SET` that is equivalent to `SETEX` or `PSETEX`.
 fn set_with_ttl(value: &Bytes, ttl_ms: u64) -> Operation {
-    Operation::Set(SetArgs {
-        value: value.clone(),
-        condition: SetCondition::Always,
-        ttl_ms: Some(ttl_ms),
-        returns_previous: false,
-    })
+    let condition = SetCondition::Always;
+    Operation::Set(SetArgs { value: value.clone(), condition, ttl_ms: Some(ttl_ms), returns_previous: false })
 }
 
 fn parse_expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation, ArgumentError> {

@@ -127,18 +127,15 @@ impl Decoder {
                     return Ok(FrameStatus::Incomplete(ScanProgress::NotStarted));
                 };
                 // Redis ignores null and empty arrays.
-                let Ok(count) = usize::try_from(count) else { return Ok(FrameStatus::Empty(after)) };
-                match count {
-                    0 => return Ok(FrameStatus::Empty(after)),
-                    _ if self.is_unauthenticated && count > Self::UNAUTHENTICATED_WORDS_MAX => {
-                        return Err(ProtocolError::new("unauthenticated multibulk length"));
-                    }
-                    1..=Self::WORDS_MAX => (count, after),
-                    _ => {
-                        let max = Self::WORDS_MAX;
-                        return Err(ProtocolError::new(format!("invalid multibulk length: at most {max} arguments")));
-                    }
+                let Ok(count @ 1..) = usize::try_from(count) else { return Ok(FrameStatus::Empty(after)) };
+                if self.is_unauthenticated && count > Self::UNAUTHENTICATED_WORDS_MAX {
+                    return Err(ProtocolError::new("unauthenticated multibulk length"));
                 }
+                if count > Self::WORDS_MAX {
+                    let max = Self::WORDS_MAX;
+                    return Err(ProtocolError::new(format!("invalid multibulk length: at most {max} arguments")));
+                }
+                (count, after)
             }
         };
         while words_left > 0 {
@@ -170,9 +167,8 @@ impl Decoder {
                 return incomplete;
             }
             if &buffer[end - 2..end] != b"\r\n" {
-                return Err(ProtocolError::new(
-                    "invalid bulk length: no line break after the declared number of bytes",
-                ));
+                let problem = "invalid bulk length: no line break after the declared number of bytes";
+                return Err(ProtocolError::new(problem));
             }
             (words_left, offset) = (words_left - 1, end);
         }
@@ -181,17 +177,12 @@ impl Decoder {
 
     /// Parses the number on the line that starts at `from`, and returns it with the offset of the next line. Returns
     /// `None` if the line is incomplete.
-    fn parse_length(
-        buffer: &[u8],
-        from: usize,
-        label: &str,
-        short_label: &str,
-    ) -> Result<Option<(i64, usize)>, ProtocolError> {
-        let line = &buffer[from..];
+    fn parse_length(bytes: &[u8], from: usize, label: &str, kind: &str) -> Result<Option<(i64, usize)>, ProtocolError> {
+        let line = &bytes[from..];
         let line = &line[..line.len().min(Self::LENGTH_LINE_BYTES_MAX)];
         let Some(digits) = line.windows(2).position(|pair| pair == b"\r\n") else {
             if line.len() == Self::LENGTH_LINE_BYTES_MAX {
-                return Err(ProtocolError::new(format!("too big {short_label} count string")));
+                return Err(ProtocolError::new(format!("too big {kind} count string")));
             }
             return Ok(None);
         };
@@ -253,11 +244,7 @@ pub(crate) fn parse_canonical_integer(text: &[u8]) -> Option<i64> {
     }
     let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let canonical = match digits.first()? {
-        b'0' => text == b"0",
-        b'1'..=b'9' => true,
-        _ => false,
-    };
+    let canonical = text == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
     canonical.then_some(number)
 }
 

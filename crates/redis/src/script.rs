@@ -23,7 +23,7 @@ use bytes::Bytes;
 use sha1::Digest;
 
 pub use self::interpreter::Budget;
-pub(crate) use self::interpreter::RunOutcome;
+use self::interpreter::RunOutcome;
 use self::{ast::Function, interpreter::Invocation, lexer::ParseError};
 use crate::{CommandRejection, Entry, Evaluation, keyspace::Keyspace, request::hex_digit_value};
 
@@ -77,10 +77,8 @@ impl Script {
             let message = format!("ERR script {sha1} exceeds the size limit of {} bytes", Self::BYTES_MAX);
             return Err(CommandRejection { kind: "script_length", message });
         }
-        match parser::parse(body) {
-            Ok(main) => Ok(Self { sha1, main: Arc::new(main) }),
-            Err(ParseError { line, message: what }) => Err(unsupported(sha1, line, what)),
-        }
+        let main = parser::parse(body).map_err(|ParseError { line, message }| unsupported(sha1, line, message))?;
+        Ok(Self { sha1, main: Arc::new(main) })
     }
 
     /// Returns the SHA-1 that identifies the script.
@@ -119,20 +117,14 @@ impl Script {
         args: &[Bytes],
         budget: Budget,
     ) -> Result<RunOutcome<'a>, CommandRejection> {
-        interpreter::run_in_keyspace(
-            keyspace,
-            key_indices,
-            Invocation { sha1: self.sha1, main: &self.main, keys, args },
-            budget,
-        )
+        let invocation = Invocation { sha1: self.sha1, main: &self.main, keys, args };
+        interpreter::run_in_keyspace(keyspace, key_indices, invocation, budget)
     }
 }
 
 fn unsupported(sha1: Sha1, line: u32, message: impl fmt::Display) -> CommandRejection {
-    CommandRejection {
-        kind: "not_understood",
-        message: format!("ERR script {sha1} is not supported: line {line}: {message}"),
-    }
+    let message = format!("ERR script {sha1} is not supported: line {line}: {message}");
+    CommandRejection { kind: "not_understood", message }
 }
 
 #[cfg(test)]

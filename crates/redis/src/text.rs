@@ -5,11 +5,8 @@ const DISPLAYED_BYTES_MAX: usize = 128;
 
 /// Truncates an argument and replaces non-printable bytes with `?`.
 pub(crate) fn printable(word: &[u8]) -> String {
-    let truncated = &word[..word.len().min(DISPLAYED_BYTES_MAX)];
-    truncated
-        .iter()
-        .map(|byte| if byte.is_ascii_graphic() || *byte == b' ' { char::from(*byte) } else { '?' })
-        .collect()
+    let to_char = |byte: &u8| if byte.is_ascii_graphic() || *byte == b' ' { char::from(*byte) } else { '?' };
+    word.iter().take(DISPLAYED_BYTES_MAX).map(to_char).collect()
 }
 
 /// Like `printable`, but in lower case. Truncation does not affect matching, because all known names are shorter than

@@ -5,10 +5,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use crate::{
-    CommandRejection, Entry, Evaluation, KeyCommand, Reply, Script,
-    keyspace::Keyspace,
-    operation::Operation,
-    script::{Budget, RunOutcome},
+    CommandRejection, Entry, Evaluation, KeyCommand, Reply, Script, keyspace::Keyspace, operation::Operation,
+    script::Budget,
 };
 
 /// Commands and scripts that are evaluated in order on one keyspace and produce one effect.
@@ -104,9 +102,8 @@ impl Transaction {
                 Step::Command { operation, keys } => keyspace.execute(operation, keys, true)?,
                 Step::Script { script, keys, args, key_indices } => {
                     let outcome = script.run_in_keyspace(keyspace, key_indices.clone(), keys, args, budget)?;
-                    let RunOutcome { result, .. } = outcome;
                     (keyspace, budget) = (outcome.keyspace, outcome.budget);
-                    result.unwrap_or_else(Reply::Error)
+                    outcome.result.unwrap_or_else(Reply::Error)
                 }
             };
             if let Reply::Error(error) = reply {

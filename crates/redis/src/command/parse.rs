@@ -101,8 +101,7 @@ fn parse_script(args: &[Bytes]) -> Result<ScriptCommand, Reply> {
         ("flush", []) => Ok(ScriptCommand::Flush),
         ("flush", [mode]) if matches!(printable_lowercase(mode).as_str(), "sync" | "async") => Ok(ScriptCommand::Flush),
         ("flush", _) => Err(Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option")),
-        ("load", _) => Err(wrong_arity("script|load")),
-        ("exists", _) => Err(wrong_arity("script|exists")),
+        (name @ ("load" | "exists"), _) => Err(wrong_arity(&format!("script|{name}"))),
         _ => Err(unknown_subcommand("SCRIPT", name)),
     }
 }

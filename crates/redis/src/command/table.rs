@@ -5,6 +5,8 @@ use bytes::Bytes;
 use super::parse::{unknown_subcommand, wrong_arity};
 use crate::{Reply, text::printable_lowercase};
 
+type Flags = &'static [&'static str];
+
 /// A command's metadata, as reported by `COMMAND`.
 #[derive(Debug)]
 pub(crate) struct CommandSpec {
@@ -12,7 +14,7 @@ pub(crate) struct CommandSpec {
     pub(crate) name: &'static str,
     /// The number of words, including the name. `-n` means at least `n`.
     arity: i64,
-    flags: &'static [&'static str],
+    flags: Flags,
     /// The positions of the first and last key, and the step between keys. All zero if the command has no keys at fixed
     /// positions.
     key_positions: (i64, i64, i64),
@@ -23,22 +25,8 @@ const fn connection_command(name: &'static str, arity: i64, summary: &'static st
     CommandSpec { name, arity, flags: &["noscript", "fast"], key_positions: (0, 0, 0), summary }
 }
 
-const fn script_command(
-    name: &'static str,
-    arity: i64,
-    flags: &'static [&'static str],
-    summary: &'static str,
-) -> CommandSpec {
+const fn script_command(name: &'static str, arity: i64, flags: Flags, summary: &'static str) -> CommandSpec {
     CommandSpec { name, arity, flags, key_positions: (0, 0, 0), summary }
-}
-
-const fn transaction_command(
-    name: &'static str,
-    arity: i64,
-    key_positions: (i64, i64, i64),
-    summary: &'static str,
-) -> CommandSpec {
-    CommandSpec { name, arity, flags: &["noscript", "fast"], key_positions, summary }
 }
 
 const fn pubsub_command(name: &'static str, arity: i64, summary: &'static str) -> CommandSpec {
@@ -49,13 +37,8 @@ const fn read_command(name: &'static str, arity: i64, last: i64, summary: &'stat
     CommandSpec { name, arity, flags: &["readonly", "fast"], key_positions: (1, last, 1), summary }
 }
 
-const fn write_command(
-    name: &'static str,
-    arity: i64,
-    key_positions: (i64, i64, i64),
-    summary: &'static str,
-) -> CommandSpec {
-    CommandSpec { name, arity, flags: &["write", "denyoom"], key_positions, summary }
+const fn write_command(name: &'static str, arity: i64, keys: (i64, i64, i64), summary: &'static str) -> CommandSpec {
+    CommandSpec { name, arity, flags: &["write", "denyoom"], key_positions: keys, summary }
 }
 
 static COMMANDS: &[CommandSpec] = &[
@@ -74,16 +57,14 @@ static COMMANDS: &[CommandSpec] = &[
     script_command("eval", -3, &["noscript", "movablekeys"], "Runs a Lua script that operates on locks."),
     script_command("evalsha", -3, &["noscript", "movablekeys"], "Runs a cached script."),
     script_command("script", -2, &["noscript"], "Manages the script cache."),
-    transaction_command("discard", 1, (0, 0, 0), "Discards a transaction."),
-    transaction_command("exec", 1, (0, 0, 0), "Executes the commands of a transaction atomically."),
-    transaction_command("multi", 1, (0, 0, 0), "Starts a transaction."),
-    transaction_command("unwatch", 1, (0, 0, 0), "Stops watching all locks."),
-    transaction_command(
-        "watch",
-        -2,
-        (1, -1, 1),
-        "Makes the next transaction fail if one of these locks changes hands.",
-    ),
+    connection_command("discard", 1, "Discards a transaction."),
+    connection_command("exec", 1, "Executes the commands of a transaction atomically."),
+    connection_command("multi", 1, "Starts a transaction."),
+    connection_command("unwatch", 1, "Stops watching all locks."),
+    CommandSpec {
+        key_positions: (1, -1, 1),
+        ..connection_command("watch", -2, "Makes the next transaction fail if one of these locks changes hands.")
+    },
     CommandSpec {
         name: "publish",
         arity: 3,

@@ -1,14 +1,14 @@
 //! Combines all pending changes into one effect, or rejects them.
 
 use super::{Change, KeySlot, Keyspace};
-use crate::{CommandRejection, Effect, Evaluation, Reply};
+use crate::{Effect, Evaluation, Reply, effect::CommandResult};
 
 const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the preceding locks: a script or transaction cannot mix \
      acquiring, extending and releasing locks";
 
 impl Keyspace<'_> {
     /// Completes the evaluation with `reply` and the combined effect.
-    pub(crate) fn finish(self, reply: Reply) -> Result<Evaluation, CommandRejection> {
+    pub(crate) fn finish(self, reply: Reply) -> CommandResult<Evaluation> {
         let mut effect = Effect::None;
         for (key, slot) in self.slots.iter().enumerate() {
             merge_change(&mut effect, key, slot)?;
@@ -27,37 +27,34 @@ impl Keyspace<'_> {
     }
 }
 
-fn merge_change(effect: &mut Effect, key: usize, slot: &KeySlot<'_>) -> Result<(), CommandRejection> {
+fn merge_change(effect: &mut Effect, key: usize, slot: &KeySlot<'_>) -> CommandResult<()> {
     if matches!(slot.change, Change::Unchanged) {
         return Ok(());
     }
     if *effect == Effect::None {
         *effect = empty_effect_for(slot);
     }
+    let mismatch = |text| Err(slot.rejection("different_values", text));
     match (effect, &slot.change) {
         (Effect::Acquire { value: first, ttl_ms: first_ms, .. }, Change::Acquired { value, ttl_ms })
             if (value, ttl_ms) != (first, first_ms) =>
         {
-            Err(slot
-                .rejection("different_values", "is acquired with a different owner or TTL than the preceding locks"))
+            return mismatch("is acquired with a different owner or TTL than the preceding locks");
         }
-        (Effect::Acquire { keys, .. }, Change::Acquired { .. }) => {
-            keys.push(key);
-            Ok(())
-        }
+        (Effect::Acquire { keys, .. }, Change::Acquired { .. }) => keys.push(key),
         (Effect::Extend { ttl_ms: first_ms, .. }, Change::Extended { ttl_ms, .. })
             if ttl_or_infinite(*ttl_ms) != *first_ms =>
         {
-            Err(slot.rejection("different_values", "is extended with a different TTL than the preceding locks"))
+            return mismatch("is extended with a different TTL than the preceding locks");
         }
         (Effect::Extend { keys, unchecked_keys, .. }, Change::Extended { unchecked, .. })
         | (Effect::Release { keys, unchecked_keys }, Change::Released { unchecked }) => {
             keys.push(key);
             unchecked_keys.extend(unchecked.then_some(key));
-            Ok(())
         }
-        _ => Err(slot.rejection("mixed_effects", MIXED_EFFECTS_MESSAGE)),
+        _ => return Err(slot.rejection("mixed_effects", MIXED_EFFECTS_MESSAGE)),
     }
+    Ok(())
 }
 
 fn ttl_or_infinite(ttl_ms: Option<u64>) -> u64 {

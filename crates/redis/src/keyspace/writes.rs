@@ -5,11 +5,12 @@ use bytes::Bytes;
 use super::{Change, KeyView, Keyspace, integer_reply};
 use crate::{
     CommandRejection, Entry, Reply,
+    effect::CommandResult,
     operation::{ExpireCondition, SetArgs, SetCondition},
 };
 
 impl Keyspace<'_> {
-    pub(super) fn set(&mut self, key: usize, set: &SetArgs, from_client: bool) -> Result<Reply, CommandRejection> {
+    pub(super) fn set(&mut self, key: usize, set: &SetArgs, from_client: bool) -> CommandResult<Reply> {
         let compares = matches!(set.condition, SetCondition::IfEqual(_));
         let old = match self.string_value(key) {
             Ok(old) => old,
@@ -34,7 +35,7 @@ impl Keyspace<'_> {
     }
 
     /// Implements `SETNX` and `MSETNX`, which set all keys or none.
-    pub(super) fn set_all_if_absent(&mut self, keys: &[usize], values: &[Bytes]) -> Result<Reply, CommandRejection> {
+    pub(super) fn set_all_if_absent(&mut self, keys: &[usize], values: &[Bytes]) -> CommandResult<Reply> {
         if keys.iter().any(|key| self.exists(*key)) {
             return Ok(Reply::Integer(0));
         }
@@ -52,7 +53,7 @@ impl Keyspace<'_> {
         value: &Bytes,
         ttl_ms: Option<u64>,
         from_client: bool,
-    ) -> Result<(), CommandRejection> {
+    ) -> CommandResult<()> {
         let slot = &mut self.slots[key];
         match (&slot.change, slot.entry) {
             (Change::Unchanged | Change::Acquired { .. }, Entry::Absent) => {
@@ -78,7 +79,7 @@ impl Keyspace<'_> {
         }
     }
 
-    pub(super) fn delete(&mut self, keys: &[usize]) -> Result<Reply, CommandRejection> {
+    pub(super) fn delete(&mut self, keys: &[usize]) -> CommandResult<Reply> {
         let mut deleted = 0;
         for key in keys {
             if self.exists(*key) {
@@ -90,12 +91,7 @@ impl Keyspace<'_> {
     }
 
     /// Implements `DELEX key IFEQ value`.
-    pub(super) fn delete_if_equal(
-        &mut self,
-        key: usize,
-        expected: &Bytes,
-        from_client: bool,
-    ) -> Result<Reply, CommandRejection> {
+    pub(super) fn delete_if_equal(&mut self, key: usize, expected: &Bytes, from_client: bool) -> CommandResult<Reply> {
         match self.string_value(key) {
             Ok(Some(owner)) if owner == expected => {
                 self.slots[key].owner_checked |= from_client;
@@ -107,12 +103,7 @@ impl Keyspace<'_> {
         }
     }
 
-    pub(super) fn expire(
-        &mut self,
-        key: usize,
-        ms: i64,
-        condition: ExpireCondition,
-    ) -> Result<Reply, CommandRejection> {
+    pub(super) fn expire(&mut self, key: usize, ms: i64, condition: ExpireCondition) -> CommandResult<Reply> {
         let remaining_ms = match self.observe(key) {
             KeyView::Absent => return Ok(Reply::Integer(0)),
             KeyView::String { remaining_ms, .. } => remaining_ms,
@@ -137,7 +128,7 @@ impl Keyspace<'_> {
     }
 
     /// Implements `PERSIST`, which removes a key's TTL.
-    pub(super) fn persist(&mut self, key: usize) -> Result<Reply, CommandRejection> {
+    pub(super) fn persist(&mut self, key: usize) -> CommandResult<Reply> {
         match self.observe(key) {
             KeyView::Absent | KeyView::String { remaining_ms: None, .. } => return Ok(Reply::Integer(0)),
             KeyView::String { .. } | KeyView::WrongType => self.set_ttl(key, None)?,
@@ -146,7 +137,7 @@ impl Keyspace<'_> {
     }
 
     /// Sets the TTL of an existing key. `None` removes it.
-    fn set_ttl(&mut self, key: usize, remaining_ms: Option<u64>) -> Result<(), CommandRejection> {
+    fn set_ttl(&mut self, key: usize, remaining_ms: Option<u64>) -> CommandResult<()> {
         let slot = &mut self.slots[key];
         match (&mut slot.change, slot.entry) {
             (Change::Acquired { ttl_ms, .. }, _) => *ttl_ms = remaining_ms,
@@ -171,7 +162,7 @@ impl Keyspace<'_> {
     }
 
     /// Releases an existing key.
-    fn release(&mut self, key: usize) -> Result<(), CommandRejection> {
+    fn release(&mut self, key: usize) -> CommandResult<()> {
         let slot = &mut self.slots[key];
         slot.change = match (&slot.change, slot.entry) {
             // The key was acquired earlier in this evaluation, so the two changes cancel out.
@@ -184,14 +175,10 @@ impl Keyspace<'_> {
 
     fn unmodifiable_rejection(&self, key: usize) -> CommandRejection {
         let slot = &self.slots[key];
-        match slot.entry {
-            Entry::InLockDelay { .. } => {
-                slot.rejection("lock_delay", "cannot be changed or deleted until its lock delay ends")
-            }
-            _ => {
-                let text = "is held in shared mode or as a semaphore: only the native API can change it";
-                slot.rejection("other_mode", text)
-            }
-        }
+        let (kind, text) = match slot.entry {
+            Entry::InLockDelay { .. } => ("lock_delay", "cannot be changed or deleted until its lock delay ends"),
+            _ => ("other_mode", "is held in shared mode or as a semaphore: only the native API can change it"),
+        };
+        slot.rejection(kind, text)
     }
 }

@@ -30,9 +30,7 @@ struct LineCursor<'a>(&'a [u8]);
 
 impl LineCursor<'_> {
     fn next_byte(&mut self) -> Option<u8> {
-        let (first, rest) = self.0.split_first()?;
-        self.0 = rest;
-        Some(*first)
+        self.0.split_off_first().copied()
     }
 
     fn next_word(&mut self) -> Result<Option<Vec<u8>>, ProtocolError> {
@@ -60,10 +58,7 @@ impl LineCursor<'_> {
         loop {
             match self.next_byte().ok_or_else(unbalanced_quotes)? {
                 b'"' => return self.finish_quoted(word),
-                b'\\' => {
-                    let byte = self.read_escape().ok_or_else(unbalanced_quotes)?;
-                    word.push(byte);
-                }
+                b'\\' => word.push(self.read_escape().ok_or_else(unbalanced_quotes)?),
                 byte => word.push(byte),
             }
         }

@@ -16,7 +16,9 @@ use super::{
     ast::Function,
     value::{Table, Value},
 };
-use crate::{CommandRejection, Entry, Evaluation, Reply, command::dedup_keys, keyspace::Keyspace};
+use crate::{
+    CommandRejection, Entry, Evaluation, Reply, command::dedup_keys, effect::CommandResult, keyspace::Keyspace,
+};
 
 /// The maximum number of steps per run. A step is one syntax tree node, or work of similar cost.
 const STEPS_MAX: u32 = 100_000;
@@ -30,6 +32,8 @@ const DEPTH_MAX: u32 = 120;
 const VALUE_BYTES: usize = size_of::<Value>();
 /// Comparing, searching or copying this many bytes costs one step.
 const BYTES_PER_STEP: usize = 256;
+
+type Result<T, E = Abort> = std::result::Result<T, E>;
 
 /// The reason why a run ended early.
 #[derive(Debug)]
@@ -118,11 +122,7 @@ const KEYS_TABLE_INDEX: usize = 0;
 const ARGV_TABLE_INDEX: usize = 1;
 
 /// Runs a script against the given key states. Key indices in the result refer to `invocation.keys`.
-pub(super) fn run(
-    invocation: Invocation<'_>,
-    entries: &[Entry],
-    budget: Budget,
-) -> Result<Evaluation, CommandRejection> {
+pub(super) fn run(invocation: Invocation<'_>, entries: &[Entry], budget: Budget) -> CommandResult<Evaluation> {
     let (unique, arg_key_indices) = dedup_keys(invocation.keys);
     // A duplicate key is identified by its first position.
     let mut first_positions = vec![0; unique.len()];
@@ -149,7 +149,7 @@ pub(super) fn run_in_keyspace<'a>(
     key_indices: HashMap<Bytes, usize>,
     Invocation { sha1, main, keys, args }: Invocation<'_>,
     budget: Budget,
-) -> Result<RunOutcome<'a>, CommandRejection> {
+) -> CommandResult<RunOutcome<'a>> {
     let list = |words: &[Bytes]| Table::new(words.iter().map(|word| Value::client_string(word.clone())).collect());
     let tables = vec![list(keys), list(args)];
     let mut interpreter = Interpreter { sha1, keyspace, key_indices, cells: Vec::new(), tables, budget, depth: 0 };
@@ -162,41 +162,33 @@ pub(super) fn run_in_keyspace<'a>(
 }
 
 impl Interpreter<'_> {
-    fn run_main(&mut self, script: &Function) -> Result<Reply, Abort> {
+    fn run_main(&mut self, script: &Function) -> Result<Reply> {
         let results = self.run_function(script, Vec::new(), Vec::new())?;
         let first = results.into_iter().next().unwrap_or(Value::Nil);
         self.value_to_reply(&first)
     }
 
     /// Deducts steps from the budget, and rejects the script if it is exhausted.
-    fn charge_steps(&mut self, steps: u32) -> Result<(), Abort> {
-        match self.budget.steps.checked_sub(steps) {
-            Some(left) => {
-                self.budget.steps = left;
-                Ok(())
-            }
-            None => Err(self.rejection("steps", format_args!("it exceeds the limit of {STEPS_MAX} steps"))),
-        }
+    fn charge_steps(&mut self, steps: u32) -> Result<()> {
+        let exceeded = || self.rejection("steps", format_args!("it exceeds the limit of {STEPS_MAX} steps"));
+        self.budget.steps = self.budget.steps.checked_sub(steps).ok_or_else(exceeded)?;
+        Ok(())
     }
 
     /// Charges the steps for processing this many bytes.
-    fn charge_steps_for_bytes(&mut self, bytes: usize) -> Result<(), Abort> {
+    fn charge_steps_for_bytes(&mut self, bytes: usize) -> Result<()> {
         self.charge_steps(u32::try_from(bytes / BYTES_PER_STEP).unwrap_or(u32::MAX))
     }
 
     /// Deducts memory from the budget, and rejects the script if it is exhausted. Call this before allocating.
-    fn charge_memory(&mut self, bytes: usize) -> Result<(), Abort> {
-        match self.budget.memory_bytes.checked_sub(bytes) {
-            Some(left) => {
-                self.budget.memory_bytes = left;
-                Ok(())
-            }
-            None => Err(self.rejection("memory", format_args!("it allocates more than {MEMORY_BYTES_MAX} bytes"))),
-        }
+    fn charge_memory(&mut self, bytes: usize) -> Result<()> {
+        let exceeded = || self.rejection("memory", format_args!("it allocates more than {MEMORY_BYTES_MAX} bytes"));
+        self.budget.memory_bytes = self.budget.memory_bytes.checked_sub(bytes).ok_or_else(exceeded)?;
+        Ok(())
     }
 
     /// Calls `run` one nesting level deeper, enforcing `DEPTH_MAX`.
-    fn run_nested<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Abort>) -> Result<T, Abort> {
+    fn run_nested<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.depth == DEPTH_MAX {
             return Err(self.rejection("depth", format_args!("it exceeds the maximum depth of {DEPTH_MAX} levels")));
         }
@@ -206,23 +198,21 @@ impl Interpreter<'_> {
         result
     }
 
-    fn new_table(&mut self, table: Table) -> Result<Value, Abort> {
+    fn new_table(&mut self, table: Table) -> Result<Value> {
         self.charge_memory(size_of::<Table>() + table.entry_count() * VALUE_BYTES)?;
         self.tables.push(table);
         Ok(Value::Table(self.tables.len() - 1))
     }
 
-    fn new_cell(&mut self, value: Value) -> Result<usize, Abort> {
+    fn new_cell(&mut self, value: Value) -> Result<usize> {
         self.charge_memory(VALUE_BYTES)?;
         self.cells.push(value);
         Ok(self.cells.len() - 1)
     }
 
     fn rejection(&self, kind: &'static str, reason: impl std::fmt::Display) -> Abort {
-        Abort::Rejected(CommandRejection {
-            kind,
-            message: format!("ERR script {} was not executed: {reason}", self.sha1),
-        })
+        let message = format!("ERR script {} was not executed: {reason}", self.sha1);
+        Abort::Rejected(CommandRejection { kind, message })
     }
 
     /// Returns a rejection for a construct on `line` that is outside the supported subset.
@@ -233,6 +223,11 @@ impl Interpreter<'_> {
     /// Returns a Lua runtime error, worded as in Redis.
     fn runtime_error(&self, line: u32, text: impl std::fmt::Display) -> Abort {
         self.script_error(line, &format!("ERR user_script:{line}: {text}"))
+    }
+
+    /// Returns the runtime error for an `action` that the type of `value` does not support.
+    fn type_error(&self, line: u32, action: &str, value: &Value) -> Abort {
+        self.runtime_error(line, format_args!("attempt to {action} a {} value", value.type_name()))
     }
 
     /// Returns an error that ends the script, with its SHA-1 and line appended as in Redis.

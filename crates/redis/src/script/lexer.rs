@@ -131,9 +131,7 @@ impl<'a> Lexer<'a> {
         self.take(1);
         let mut text = Vec::new();
         loop {
-            let Some(byte) = self.rest.first().copied() else {
-                return self.error("an unterminated string");
-            };
+            let Some(byte) = self.rest.first().copied() else { return self.error("an unterminated string") };
             if matches!(byte, b'\n' | b'\r') {
                 return self.error("an unescaped line break in a string");
             }
@@ -153,9 +151,7 @@ impl<'a> Lexer<'a> {
             let code = self.take(digits).iter().fold(0_u32, |code, digit| code * 10 + u32::from(digit - b'0'));
             return u8::try_from(code).or_else(|_| self.error("a decimal escape larger than \\255"));
         }
-        let Some(byte) = self.rest.first().copied() else {
-            return self.error("an unterminated string");
-        };
+        let Some(byte) = self.rest.first().copied() else { return self.error("an unterminated string") };
         self.take(1);
         Ok(match byte {
             b'a' => 7,

@@ -25,10 +25,8 @@ pub(super) fn parse(text: &[u8]) -> Option<f64> {
         u64::from_str_radix(hex, 16).ok()? as f64
     } else {
         // Rust parses words such as "inf" as numbers, but scripts must not.
-        if !digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'e' | b'E' | b'+' | b'-')) {
-            return None;
-        }
-        if digits.starts_with(['+', '-']) {
+        let is_numeral = digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'e' | b'E' | b'+' | b'-'));
+        if !is_numeral || digits.starts_with(['+', '-']) {
             return None;
         }
         digits.parse().ok()?

@@ -6,9 +6,7 @@ mod scopes;
 use scopes::Scopes;
 
 use super::{
-    ast::{
-        AssignTarget, Block, Expression, ExpressionKind, Function, IteratorKind, Statement, StatementKind, VariableRef,
-    },
+    ast::{AssignTarget, Block, Expression, ExpressionKind, Function, IteratorKind, Statement, StatementKind},
     lexer::{ParseError, Token, tokenize},
 };
 
@@ -39,12 +37,6 @@ impl Parser {
 
     fn current_line(&self) -> u32 {
         self.tokens.get(self.position).or(self.tokens.last()).map_or(1, |(_, line)| *line)
-    }
-
-    fn advance(&mut self) -> Token {
-        let token = self.peek().clone();
-        self.position += 1;
-        token
     }
 
     fn is_at(&self, reserved: &str) -> bool {
@@ -86,10 +78,11 @@ impl Parser {
 
     fn expect_name(&mut self) -> Result<String, ParseError> {
         match self.peek() {
-            Token::Name(_) => match self.advance() {
-                Token::Name(name) => Ok(name),
-                _ => self.error("a name"),
-            },
+            Token::Name(name) => {
+                let name = name.clone();
+                self.position += 1;
+                Ok(name)
+            }
             Token::Reserved("...") => self.error("'...': variadic functions"),
             _ => self.error(format!("expected a name, found {}", self.describe_token())),
         }
@@ -223,12 +216,8 @@ impl Parser {
         }
         self.expect("in")?;
         let iteration = match self.peek() {
-            Token::Name(name) if name == "ipairs" && self.scopes.declaring_function(name).is_none() => {
-                IteratorKind::Ipairs
-            }
-            Token::Name(name) if name == "pairs" && self.scopes.declaring_function(name).is_none() => {
-                IteratorKind::Pairs
-            }
+            Token::Name(name) if name == "ipairs" && self.scopes.is_global(name) => IteratorKind::Ipairs,
+            Token::Name(name) if name == "pairs" && self.scopes.is_global(name) => IteratorKind::Pairs,
             _ => return self.error(format!("expected 'ipairs' or 'pairs', found {}", self.describe_token())),
         };
         self.position += 1;
@@ -267,7 +256,7 @@ impl Parser {
 
     fn parse_target_or_call(&mut self) -> Result<Expression, ParseError> {
         if let Token::Name(name) = self.peek()
-            && self.scopes.declaring_function(name).is_none()
+            && self.scopes.is_global(name)
             && matches!(self.tokens.get(self.position + 1), Some((Token::Reserved("=" | ","), _)))
         {
             return self
@@ -282,9 +271,5 @@ impl Parser {
             ExpressionKind::Index(table, key) => Ok(AssignTarget::Field(*table, *key)),
             _ => self.error("an assignment to something other than a variable or field"),
         }
-    }
-
-    fn resolve_variable(&mut self, name: &str) -> Option<VariableRef> {
-        self.scopes.resolve(name)
     }
 }

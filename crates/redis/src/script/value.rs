@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     ast::{Builtin, Function},
-    number,
+    number::{self, STRING_PRECISION},
 };
 
 /// A Lua value. Tables and functions are references.
@@ -27,6 +27,12 @@ pub(super) enum Value {
 pub(super) struct LuaString {
     pub(super) bytes: Bytes,
     pub(super) origin: Origin,
+}
+
+impl LuaString {
+    pub(super) fn from_number(number: f64) -> Self {
+        Self { bytes: number::to_string(number, STRING_PRECISION).into(), origin: Origin::Client }
+    }
 }
 
 /// The provenance of a string. An owner counts as checked only if it is compared with a string that was not itself read
@@ -78,6 +84,15 @@ impl Value {
             Self::String(_) => "string",
             Self::Table(_) => "table",
             Self::Function(_) | Self::Builtin(_) => "function",
+        }
+    }
+
+    /// Converts the value to a string, formatting it if it is a number.
+    pub(super) fn to_lua_string(&self) -> Option<LuaString> {
+        match self {
+            Self::String(text) => Some(text.clone()),
+            Self::Number(number) => Some(LuaString::from_number(*number)),
+            _ => None,
         }
     }
 
@@ -171,12 +186,12 @@ impl Table {
             if index <= self.array.len() {
                 self.array[index - 1] = value;
                 self.trim_trailing_nils();
-            } else if !matches!(value, Value::Nil) {
-                self.hash.remove(&TableKey::Number((index as f64).to_bits()));
-                self.array.push(value);
-                self.migrate_hash_to_array();
             } else {
                 self.hash.remove(&TableKey::Number((index as f64).to_bits()));
+                if !matches!(value, Value::Nil) {
+                    self.array.push(value);
+                    self.migrate_hash_to_array();
+                }
             }
             return true;
         }

@@ -1,19 +1,13 @@
 //! The built-in functions.
 
-use super::{Abort, Interpreter, VALUE_BYTES};
+use super::{Abort, Interpreter, Result, VALUE_BYTES};
 use crate::script::{
     ast::Builtin,
-    number::{self, STRING_PRECISION},
-    value::{LuaString, Origin, Table, Value},
+    value::{LuaString, Table, Value},
 };
 
 impl Interpreter<'_> {
-    pub(super) fn call_builtin(
-        &mut self,
-        line: u32,
-        builtin: Builtin,
-        arguments: &[Value],
-    ) -> Result<Vec<Value>, Abort> {
+    pub(super) fn call_builtin(&mut self, line: u32, builtin: Builtin, arguments: &[Value]) -> Result<Vec<Value>> {
         let value = match builtin {
             Builtin::Call => self.redis_call(line, arguments)?,
             Builtin::ProtectedCall => self.redis_pcall(line, arguments)?,
@@ -39,7 +33,7 @@ impl Interpreter<'_> {
         Ok(vec![value])
     }
 
-    fn first_argument<'v>(&self, line: u32, function: &str, arguments: &'v [Value]) -> Result<&'v Value, Abort> {
+    fn first_argument<'v>(&self, line: u32, function: &str, arguments: &'v [Value]) -> Result<&'v Value> {
         let missing = || self.runtime_error(line, format_args!("bad argument #1 to '{function}' (value expected)"));
         arguments.first().ok_or_else(missing)
     }
@@ -47,32 +41,21 @@ impl Interpreter<'_> {
     fn bad_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize, expected: &str) -> Abort {
         let got = arguments.get(index).map_or("no value", Value::type_name);
         let number = index + 1;
-        self.runtime_error(
-            line,
-            format_args!("bad argument #{number} to '{function}' ({expected} expected, got {got})"),
-        )
+        let text = format!("bad argument #{number} to '{function}' ({expected} expected, got {got})");
+        self.runtime_error(line, text)
     }
 
-    fn number_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize) -> Result<f64, Abort> {
+    fn number_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize) -> Result<f64> {
         let number = arguments.get(index).and_then(Value::to_number);
         number.ok_or_else(|| self.bad_argument(line, function, arguments, index, "number"))
     }
 
-    fn string_argument(
-        &self,
-        line: u32,
-        function: &str,
-        arguments: &[Value],
-        index: usize,
-    ) -> Result<LuaString, Abort> {
-        match arguments.get(index) {
-            Some(Value::String(text)) => Ok(text.clone()),
-            Some(Value::Number(number)) => Ok(number_to_string(*number)),
-            _ => Err(self.bad_argument(line, function, arguments, index, "string")),
-        }
+    fn string_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize) -> Result<LuaString> {
+        let text = arguments.get(index).and_then(Value::to_lua_string);
+        text.ok_or_else(|| self.bad_argument(line, function, arguments, index, "string"))
     }
 
-    fn table_argument(&self, line: u32, function: &str, arguments: &[Value]) -> Result<usize, Abort> {
+    fn table_argument(&self, line: u32, function: &str, arguments: &[Value]) -> Result<usize> {
         match arguments.first() {
             Some(Value::Table(table)) => Ok(*table),
             _ => Err(self.bad_argument(line, function, arguments, 0, "table")),
@@ -80,7 +63,7 @@ impl Interpreter<'_> {
     }
 
     /// Implements `redis.status_reply` and `redis.error_reply`.
-    fn status_or_error_table(&mut self, field: &'static str, arguments: &[Value]) -> Result<Value, Abort> {
+    fn status_or_error_table(&mut self, field: &'static str, arguments: &[Value]) -> Result<Value> {
         let [Value::String(text)] = arguments else {
             // Redis returns this error as a value instead of ending the script.
             return self.single_field_table("err", Value::client_string("ERR wrong number or type of arguments"));
@@ -96,26 +79,25 @@ impl Interpreter<'_> {
         self.single_field_table(field, Value::String(text))
     }
 
-    pub(super) fn single_field_table(&mut self, field: &'static str, value: Value) -> Result<Value, Abort> {
+    pub(super) fn single_field_table(&mut self, field: &'static str, value: Value) -> Result<Value> {
         let table = self.new_table(Table::default())?;
         self.set_field(0, &table, &Value::client_string(field), value)?;
         Ok(table)
     }
 
-    fn builtin_tonumber(&self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+    fn builtin_tonumber(&self, line: u32, arguments: &[Value]) -> Result<Value> {
         let value = self.first_argument(line, "tonumber", arguments)?;
         match arguments.get(1) {
-            None | Some(Value::Nil) => {}
-            Some(Value::Number(10.0)) => {}
+            None | Some(Value::Nil | Value::Number(10.0)) => {}
             Some(_) => return Err(self.unsupported(line, "'tonumber' with a base other than 10")),
         }
         Ok(value.to_number().map_or(Value::Nil, Value::Number))
     }
 
-    fn builtin_tostring(&self, line: u32, value: &Value) -> Result<Value, Abort> {
+    fn builtin_tostring(&self, line: u32, value: &Value) -> Result<Value> {
         match value {
             Value::String(text) => Ok(Value::String(text.clone())),
-            Value::Number(number) => Ok(Value::String(number_to_string(*number))),
+            Value::Number(number) => Ok(Value::String(LuaString::from_number(*number))),
             Value::Nil => Ok(Value::client_string("nil")),
             Value::Boolean(true) => Ok(Value::client_string("true")),
             Value::Boolean(false) => Ok(Value::client_string("false")),
@@ -123,7 +105,7 @@ impl Interpreter<'_> {
         }
     }
 
-    fn builtin_unpack(&mut self, line: u32, arguments: &[Value]) -> Result<Vec<Value>, Abort> {
+    fn builtin_unpack(&mut self, line: u32, arguments: &[Value]) -> Result<Vec<Value>> {
         let table = self.table_argument(line, "unpack", arguments)?;
         let from = if arguments.len() > 1 { self.number_argument(line, "unpack", arguments, 1)? } else { 1.0 };
         let length = self.tables[table].len();
@@ -139,7 +121,7 @@ impl Interpreter<'_> {
         Ok(values)
     }
 
-    fn builtin_sub(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+    fn builtin_sub(&mut self, line: u32, arguments: &[Value]) -> Result<Value> {
         let text = self.string_argument(line, "sub", arguments, 0)?;
         let from = self.number_argument(line, "sub", arguments, 1)?;
         let to = if arguments.len() > 2 { self.number_argument(line, "sub", arguments, 2)? } else { -1.0 };
@@ -150,21 +132,15 @@ impl Interpreter<'_> {
         Ok(Value::String(LuaString { bytes, origin: text.origin.derived() }))
     }
 
-    fn map_string(
-        &mut self,
-        line: u32,
-        function: &str,
-        arguments: &[Value],
-        map: fn(&[u8]) -> Vec<u8>,
-    ) -> Result<Value, Abort> {
-        let text = self.string_argument(line, function, arguments, 0)?;
+    fn map_string(&mut self, line: u32, name: &str, arguments: &[Value], map: fn(&[u8]) -> Vec<u8>) -> Result<Value> {
+        let text = self.string_argument(line, name, arguments, 0)?;
         self.charge_memory(text.bytes.len())?;
         self.charge_steps_for_bytes(text.bytes.len())?;
         Ok(Value::String(LuaString { bytes: map(&text.bytes).into(), origin: text.origin.derived() }))
     }
 
     /// Implements `string.format` for `%s`, `%d`, `%i` and `%%`.
-    fn builtin_format(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+    fn builtin_format(&mut self, line: u32, arguments: &[Value]) -> Result<Value> {
         let format = self.string_argument(line, "format", arguments, 0)?;
         self.charge_steps_for_bytes(format.bytes.len())?;
         let mut origin = format.origin.derived();
@@ -182,9 +158,8 @@ impl Interpreter<'_> {
                     continue;
                 }
                 Some(b's') if next >= arguments.len() => {
-                    return Err(
-                        self.runtime_error(line, format_args!("bad argument #{} to 'format' (no value)", next + 1))
-                    );
+                    let text = format!("bad argument #{} to 'format' (no value)", next + 1);
+                    return Err(self.runtime_error(line, text));
                 }
                 Some(b's') => {
                     let text = self.string_argument(line, "format", arguments, next)?;
@@ -206,7 +181,7 @@ impl Interpreter<'_> {
         Ok(Value::String(LuaString { bytes: out.into(), origin }))
     }
 
-    fn builtin_insert(&mut self, line: u32, arguments: &[Value]) -> Result<(), Abort> {
+    fn builtin_insert(&mut self, line: u32, arguments: &[Value]) -> Result<()> {
         let table = self.table_argument(line, "insert", arguments)?;
         self.charge_memory(VALUE_BYTES)?;
         let length = self.tables[table].len();
@@ -222,21 +197,11 @@ impl Interpreter<'_> {
         Err(self.unsupported(line, "'table.insert' with an out-of-bounds position"))
     }
 
-    fn min_or_max(
-        &self,
-        line: u32,
-        function: &str,
-        arguments: &[Value],
-        choose: fn(f64, f64) -> f64,
-    ) -> Result<Value, Abort> {
+    fn min_or_max(&self, line: u32, function: &str, arguments: &[Value], choose: fn(f64, f64) -> f64) -> Result<Value> {
         let mut chosen = self.number_argument(line, function, arguments, 0)?;
         for index in 1..arguments.len() {
             chosen = choose(chosen, self.number_argument(line, function, arguments, index)?);
         }
         Ok(Value::Number(chosen))
     }
-}
-
-fn number_to_string(number: f64) -> LuaString {
-    LuaString { bytes: number::to_string(number, STRING_PRECISION).into(), origin: Origin::Client }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Abort, Interpreter};
+use super::{Abort, Interpreter, Result};
 use crate::{
     CommandRejection, Reply,
     command::CommandSpec,
@@ -16,12 +16,12 @@ use crate::{
 
 impl Interpreter<'_> {
     /// Implements `redis.call`, where a command error ends the script.
-    pub(super) fn redis_call(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+    pub(super) fn redis_call(&mut self, line: u32, arguments: &[Value]) -> Result<Value> {
         self.execute_command(line, arguments)?.map_err(|message| self.script_error(line, &message))
     }
 
     /// Implements `redis.pcall`, which returns a command error as a value.
-    pub(super) fn redis_pcall(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+    pub(super) fn redis_pcall(&mut self, line: u32, arguments: &[Value]) -> Result<Value> {
         match self.execute_command(line, arguments)? {
             Ok(value) => Ok(value),
             Err(message) => {
@@ -32,7 +32,7 @@ impl Interpreter<'_> {
     }
 
     /// Executes a command. The inner error is the command's error reply, which `redis.pcall` can catch.
-    fn execute_command(&mut self, line: u32, arguments: &[Value]) -> Result<Result<Value, String>, Abort> {
+    fn execute_command(&mut self, line: u32, arguments: &[Value]) -> Result<Result<Value, String>> {
         let mut words = Vec::with_capacity(arguments.len());
         let mut from_client = true;
         for argument in arguments {
@@ -85,7 +85,7 @@ impl Interpreter<'_> {
 
     /// Returns the keyspace indices of `keys`. Rejects keys that are not in `KEYS`, because their state has not been
     /// read.
-    fn declared_key_indices(&mut self, line: u32, keys: &[Bytes]) -> Result<Vec<usize>, Abort> {
+    fn declared_key_indices(&mut self, line: u32, keys: &[Bytes]) -> Result<Vec<usize>> {
         let mut indices = Vec::with_capacity(keys.len());
         for key in keys {
             self.charge_steps_for_bytes(key.len())?;
@@ -100,7 +100,7 @@ impl Interpreter<'_> {
     }
 
     /// Converts a reply to a Lua value. A string read from a key records that key as its origin.
-    fn reply_to_value(&mut self, reply: Reply, operation: &Operation, keys: &[usize]) -> Result<Value, Abort> {
+    fn reply_to_value(&mut self, reply: Reply, operation: &Operation, keys: &[usize]) -> Result<Value> {
         let text = |bytes: Bytes, key: Option<&usize>| {
             let is_empty_range = bytes.is_empty() && matches!(operation, Operation::GetRange { .. });
             let origin = match key {

@@ -1,6 +1,6 @@
 //! Evaluates expressions.
 
-use super::{ARGV_TABLE_INDEX, Abort, Frame, Interpreter, KEYS_TABLE_INDEX, VALUE_BYTES, statements::cell_index};
+use super::{ARGV_TABLE_INDEX, Frame, Interpreter, KEYS_TABLE_INDEX, Result, VALUE_BYTES, statements::cell_index};
 use crate::script::{
     ast::{BinaryOp, Expression, ExpressionKind, UnaryOp},
     value::{Table, Value},
@@ -8,7 +8,7 @@ use crate::script::{
 
 impl Interpreter<'_> {
     /// Evaluates an expression list. A call in the last position contributes all of its results.
-    pub(super) fn eval_list(&mut self, expressions: &[Expression], frame: &mut Frame) -> Result<Vec<Value>, Abort> {
+    pub(super) fn eval_list(&mut self, expressions: &[Expression], frame: &mut Frame) -> Result<Vec<Value>> {
         let Some((last, others)) = expressions.split_last() else { return Ok(Vec::new()) };
         let mut values = Vec::with_capacity(expressions.len());
         for expression in others {
@@ -23,7 +23,7 @@ impl Interpreter<'_> {
     }
 
     /// Evaluates an expression and, if it is a call, returns all of its results.
-    pub(super) fn eval_multi_value(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Vec<Value>, Abort> {
+    pub(super) fn eval_multi_value(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Vec<Value>> {
         let ExpressionKind::Call(function, arguments) = &expression.kind else {
             return Ok(vec![self.eval(expression, frame)?]);
         };
@@ -38,15 +38,13 @@ impl Interpreter<'_> {
                     interpreter.charge_memory(closure.captured.len() * size_of::<usize>())?;
                     interpreter.run_function(&closure.function, closure.captured.clone(), arguments)
                 }
-                other => {
-                    Err(interpreter.runtime_error(line, format_args!("attempt to call a {} value", other.type_name())))
-                }
+                other => Err(interpreter.type_error(line, "call", &other)),
             }
         })
     }
 
     /// Evaluates an expression to a single value. A call yields its first result.
-    pub(super) fn eval(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Abort> {
+    pub(super) fn eval(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value> {
         self.charge_steps(1)?;
         match &expression.kind {
             ExpressionKind::Nil => Ok(Value::Nil),
@@ -66,7 +64,7 @@ impl Interpreter<'_> {
     }
 
     /// Evaluates an expression that has subexpressions.
-    fn eval_compound(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Abort> {
+    fn eval_compound(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value> {
         let line = expression.line;
         match &expression.kind {
             ExpressionKind::Table(list, fields) => self.eval_table(line, list, fields, frame),
@@ -103,7 +101,7 @@ impl Interpreter<'_> {
         list: &[Expression],
         fields: &[(Expression, Expression)],
         frame: &mut Frame,
-    ) -> Result<Value, Abort> {
+    ) -> Result<Value> {
         let list = self.eval_list(list, frame)?;
         let table = self.new_table(Table::new(list))?;
         for (key, value) in fields {
@@ -114,23 +112,23 @@ impl Interpreter<'_> {
         Ok(table)
     }
 
-    fn get_field(&mut self, line: u32, table: &Value, key: &Value) -> Result<Value, Abort> {
+    fn get_field(&mut self, line: u32, table: &Value, key: &Value) -> Result<Value> {
         if let Value::String(text) = key {
             self.charge_steps_for_bytes(text.bytes.len())?;
         }
         match table {
             Value::Table(table) => Ok(self.tables[*table].get(key)),
             Value::String(_) => Err(self.unsupported(line, "indexing a string")),
-            other => Err(self.runtime_error(line, format_args!("attempt to index a {} value", other.type_name()))),
+            other => Err(self.type_error(line, "index", other)),
         }
     }
 
-    pub(super) fn set_field(&mut self, line: u32, table: &Value, key: &Value, value: Value) -> Result<(), Abort> {
+    pub(super) fn set_field(&mut self, line: u32, table: &Value, key: &Value, value: Value) -> Result<()> {
         if let Value::String(text) = key {
             self.charge_steps_for_bytes(text.bytes.len())?;
         }
         let Value::Table(table) = table else {
-            return Err(self.runtime_error(line, format_args!("attempt to index a {} value", table.type_name())));
+            return Err(self.type_error(line, "index", table));
         };
         self.charge_memory(2 * VALUE_BYTES)?;
         match key {
@@ -143,19 +141,17 @@ impl Interpreter<'_> {
         }
     }
 
-    fn eval_unary(&mut self, line: u32, operator: UnaryOp, operand: &Value) -> Result<Value, Abort> {
+    fn eval_unary(&mut self, line: u32, operator: UnaryOp, operand: &Value) -> Result<Value> {
         match (operator, operand) {
             (UnaryOp::Not, operand) => Ok(Value::Boolean(!operand.is_truthy())),
             (UnaryOp::Negate, operand) => Ok(Value::Number(-self.numeric_operand(line, operand)?)),
             (UnaryOp::Length, Value::String(text)) => Ok(Value::Number(text.bytes.len() as f64)),
             (UnaryOp::Length, Value::Table(table)) => Ok(Value::Number(self.tables[*table].len() as f64)),
-            (UnaryOp::Length, other) => {
-                Err(self.runtime_error(line, format_args!("attempt to get length of a {} value", other.type_name())))
-            }
+            (UnaryOp::Length, other) => Err(self.type_error(line, "get length of", other)),
         }
     }
 
-    fn eval_binary(&mut self, line: u32, operator: BinaryOp, left: &Value, right: &Value) -> Result<Value, Abort> {
+    fn eval_binary(&mut self, line: u32, operator: BinaryOp, left: &Value, right: &Value) -> Result<Value> {
         match operator {
             BinaryOp::Equal => self.values_equal(left, right).map(Value::Boolean),
             BinaryOp::NotEqual => self.values_equal(left, right).map(|equal| Value::Boolean(!equal)),

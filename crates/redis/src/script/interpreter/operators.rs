@@ -2,17 +2,16 @@
 
 use bytes::Bytes;
 
-use super::{Abort, Interpreter};
+use super::{Interpreter, Result};
 use crate::script::{
     ast::BinaryOp,
-    number::{self, STRING_PRECISION},
     value::{LuaString, Origin, Value},
 };
 
 impl Interpreter<'_> {
     /// Returns whether two values are equal. If an owner read from a key equals a client-supplied string, marks that
     /// owner as checked.
-    pub(super) fn values_equal(&mut self, left: &Value, right: &Value) -> Result<bool, Abort> {
+    pub(super) fn values_equal(&mut self, left: &Value, right: &Value) -> Result<bool> {
         Ok(match (left, right) {
             (Value::Nil, Value::Nil) => true,
             (Value::Boolean(left), Value::Boolean(right)) => left == right,
@@ -34,7 +33,7 @@ impl Interpreter<'_> {
         })
     }
 
-    pub(super) fn less_than(&mut self, line: u32, left: &Value, right: &Value, or_equal: bool) -> Result<Value, Abort> {
+    pub(super) fn less_than(&mut self, line: u32, left: &Value, right: &Value, or_equal: bool) -> Result<Value> {
         let less = match (left, right) {
             (Value::Number(left), Value::Number(right)) => left < right || or_equal && left == right,
             (Value::String(left), Value::String(right)) => {
@@ -54,20 +53,11 @@ impl Interpreter<'_> {
         Ok(Value::Boolean(less))
     }
 
-    pub(super) fn numeric_operand(&self, line: u32, value: &Value) -> Result<f64, Abort> {
-        let name = value.type_name();
-        value
-            .to_number()
-            .ok_or_else(|| self.runtime_error(line, format_args!("attempt to perform arithmetic on a {name} value")))
+    pub(super) fn numeric_operand(&self, line: u32, value: &Value) -> Result<f64> {
+        value.to_number().ok_or_else(|| self.type_error(line, "perform arithmetic on", value))
     }
 
-    pub(super) fn eval_arithmetic(
-        &self,
-        line: u32,
-        operator: BinaryOp,
-        left: &Value,
-        right: &Value,
-    ) -> Result<Value, Abort> {
+    pub(super) fn eval_arithmetic(&self, line: u32, operator: BinaryOp, left: &Value, right: &Value) -> Result<Value> {
         let (left, right) = (self.numeric_operand(line, left)?, self.numeric_operand(line, right)?);
         Ok(Value::Number(match operator {
             BinaryOp::Add => left + right,
@@ -80,7 +70,7 @@ impl Interpreter<'_> {
         }))
     }
 
-    pub(super) fn concatenate(&mut self, line: u32, left: &Value, right: &Value) -> Result<Value, Abort> {
+    pub(super) fn concatenate(&mut self, line: u32, left: &Value, right: &Value) -> Result<Value> {
         let (left, right) = (self.concat_operand(line, left)?, self.concat_operand(line, right)?);
         let length = left.bytes.len() + right.bytes.len();
         self.charge_memory(length)?;
@@ -89,15 +79,7 @@ impl Interpreter<'_> {
         Ok(Value::String(LuaString { bytes, origin: left.origin.combine(right.origin) }))
     }
 
-    fn concat_operand(&self, line: u32, value: &Value) -> Result<LuaString, Abort> {
-        match value {
-            Value::String(text) => Ok(text.clone()),
-            Value::Number(number) => {
-                Ok(LuaString { bytes: number::to_string(*number, STRING_PRECISION).into(), origin: Origin::Client })
-            }
-            other => {
-                Err(self.runtime_error(line, format_args!("attempt to concatenate a {} value", other.type_name())))
-            }
-        }
+    fn concat_operand(&self, line: u32, value: &Value) -> Result<LuaString> {
+        value.to_lua_string().ok_or_else(|| self.type_error(line, "concatenate", value))
     }
 }

@@ -1,6 +1,6 @@
 //! Converts a script's return value to a reply.
 
-use super::{Abort, Interpreter, VALUE_BYTES};
+use super::{Interpreter, Result, VALUE_BYTES};
 use crate::{Reply, script::value::Value};
 
 /// The maximum nesting depth of tables in a reply.
@@ -8,11 +8,11 @@ const REPLY_DEPTH_MAX: u32 = 16;
 
 impl Interpreter<'_> {
     /// Converts a value to a reply by the same rules as Redis.
-    pub(super) fn value_to_reply(&mut self, value: &Value) -> Result<Reply, Abort> {
+    pub(super) fn value_to_reply(&mut self, value: &Value) -> Result<Reply> {
         self.value_to_reply_at_depth(value, 0)
     }
 
-    fn value_to_reply_at_depth(&mut self, value: &Value, depth: u32) -> Result<Reply, Abort> {
+    fn value_to_reply_at_depth(&mut self, value: &Value, depth: u32) -> Result<Reply> {
         self.charge_steps(1)?;
         self.charge_memory(VALUE_BYTES)?;
         match value {
@@ -29,7 +29,7 @@ impl Interpreter<'_> {
         }
     }
 
-    fn table_to_reply(&mut self, table: usize, depth: u32) -> Result<Reply, Abort> {
+    fn table_to_reply(&mut self, table: usize, depth: u32) -> Result<Reply> {
         for (field, reply) in [("err", Reply::Error as fn(String) -> Reply), ("ok", Reply::Status)] {
             if let Value::String(text) = self.tables[table].get_field(field) {
                 self.charge_memory(text.bytes.len())?;

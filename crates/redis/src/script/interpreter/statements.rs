@@ -1,6 +1,6 @@
 //! Executes statements and script-defined functions.
 
-use super::{Abort, Frame, Interpreter, VALUE_BYTES};
+use super::{Frame, Interpreter, Result, VALUE_BYTES};
 use crate::script::{
     ast::{AssignTarget, Block, Expression, Function, IteratorKind, Statement, StatementKind, VariableRef},
     value::{Closure, Value},
@@ -20,7 +20,7 @@ impl Interpreter<'_> {
         function: &Function,
         captured: Vec<usize>,
         arguments: Vec<Value>,
-    ) -> Result<Vec<Value>, Abort> {
+    ) -> Result<Vec<Value>> {
         self.charge_memory(function.slot_count * size_of::<usize>())?;
         let mut frame = Frame { slots: vec![0; function.slot_count], captured };
         let mut arguments = arguments.into_iter();
@@ -34,7 +34,7 @@ impl Interpreter<'_> {
         }
     }
 
-    fn run_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow, Abort> {
+    fn run_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow> {
         for statement in &block.statements {
             match self.run_statement(statement, frame)? {
                 Flow::Next => {}
@@ -44,11 +44,11 @@ impl Interpreter<'_> {
         Ok(Flow::Next)
     }
 
-    fn run_nested_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow, Abort> {
+    fn run_nested_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow> {
         self.run_nested(|interpreter| interpreter.run_block(block, frame))
     }
 
-    fn run_statement(&mut self, statement: &Statement, frame: &mut Frame) -> Result<Flow, Abort> {
+    fn run_statement(&mut self, statement: &Statement, frame: &mut Frame) -> Result<Flow> {
         self.charge_steps(1)?;
         let line = statement.line;
         match &statement.kind {
@@ -106,7 +106,7 @@ impl Interpreter<'_> {
         targets: &[AssignTarget],
         values: &[Expression],
         frame: &mut Frame,
-    ) -> Result<(), Abort> {
+    ) -> Result<()> {
         let mut values = self.eval_list(values, frame)?.into_iter();
         for target in targets {
             let value = values.next().unwrap_or(Value::Nil);
@@ -126,11 +126,9 @@ impl Interpreter<'_> {
     }
 
     /// Evaluates the initial value, limit or step of a numeric `for`.
-    fn eval_for_bound(&mut self, label: &str, expression: &Expression, frame: &mut Frame) -> Result<f64, Abort> {
-        let value = self.eval(expression, frame)?;
-        value
-            .to_number()
-            .ok_or_else(|| self.runtime_error(expression.line, format_args!("'for' {label} must be a number")))
+    fn eval_for_bound(&mut self, label: &str, expression: &Expression, frame: &mut Frame) -> Result<f64> {
+        let number = self.eval(expression, frame)?.to_number();
+        number.ok_or_else(|| self.runtime_error(expression.line, format_args!("'for' {label} must be a number")))
     }
 
     fn run_numeric_for(
@@ -141,7 +139,7 @@ impl Interpreter<'_> {
         step: f64,
         body: &Block,
         frame: &mut Frame,
-    ) -> Result<Flow, Abort> {
+    ) -> Result<Flow> {
         let mut number = from;
         while if step > 0.0 { number <= to } else { number >= to } {
             self.charge_steps(1)?;
@@ -163,15 +161,13 @@ impl Interpreter<'_> {
         iteration: IteratorKind,
         body: &Block,
         frame: &mut Frame,
-    ) -> Result<Flow, Abort> {
+    ) -> Result<Flow> {
         let value = self.eval(table_expression, frame)?;
         let Value::Table(table) = value else {
             let function = if iteration == IteratorKind::Ipairs { "ipairs" } else { "pairs" };
             let got = value.type_name();
-            return Err(self.runtime_error(
-                table_expression.line,
-                format_args!("bad argument #1 to '{function}' (table expected, got {got})"),
-            ));
+            let text = format!("bad argument #1 to '{function}' (table expected, got {got})");
+            return Err(self.runtime_error(table_expression.line, text));
         };
         let pairs = if iteration == IteratorKind::Pairs {
             self.charge_memory(2 * self.tables[table].entry_count() * VALUE_BYTES)?;
@@ -203,7 +199,7 @@ impl Interpreter<'_> {
     }
 
     /// Creates a closure, capturing its variables from `frame`.
-    pub(super) fn new_closure(&mut self, function: &std::sync::Arc<Function>, frame: &Frame) -> Result<Value, Abort> {
+    pub(super) fn new_closure(&mut self, function: &std::sync::Arc<Function>, frame: &Frame) -> Result<Value> {
         self.charge_memory(size_of::<Closure>() + function.captures.len() * size_of::<usize>())?;
         let captured = function.captures.iter().map(|variable| cell_index(*variable, frame)).collect();
         Ok(Value::Function(Closure { function: function.clone(), captured }.into()))

@@ -77,14 +77,12 @@ impl Parser {
                 parser.position += 1;
                 let right = Box::new(parser.parse_subexpression(right_precedence)?);
                 let left_side = Box::new(left);
-                left = parser.new_node(
-                    line,
-                    match operator {
-                        InfixOp::And => ExpressionKind::And(left_side, right),
-                        InfixOp::Or => ExpressionKind::Or(left_side, right),
-                        InfixOp::Binary(operator) => ExpressionKind::Binary(operator, left_side, right),
-                    },
-                )?;
+                let kind = match operator {
+                    InfixOp::And => ExpressionKind::And(left_side, right),
+                    InfixOp::Or => ExpressionKind::Or(left_side, right),
+                    InfixOp::Binary(operator) => ExpressionKind::Binary(operator, left_side, right),
+                };
+                left = parser.new_node(line, kind)?;
             }
             Ok(left)
         })
@@ -162,7 +160,7 @@ impl Parser {
         }
         let Token::Name(name) = self.peek() else { return self.error(self.describe_token()) };
         let name = name.clone();
-        let kind = if let Some(variable) = self.resolve_variable(&name) {
+        let kind = if let Some(variable) = self.scopes.resolve(&name) {
             self.position += 1;
             ExpressionKind::Variable(variable)
         } else {
@@ -199,14 +197,8 @@ impl Parser {
     }
 
     fn parse_arguments(&mut self) -> Result<Vec<Expression>, ParseError> {
-        let line = self.current_line();
-        if let Token::String(text) = self.peek() {
-            let text = text.clone();
-            self.position += 1;
-            return Ok(vec![self.new_node(line, ExpressionKind::String(text))?]);
-        }
-        if self.is_at("{") {
-            return Ok(vec![self.parse_table()?]);
+        if matches!(self.peek(), Token::String(_) | Token::Reserved("{")) {
+            return Ok(vec![self.parse_simple()?]);
         }
         self.expect("(")?;
         if self.eat(")") {

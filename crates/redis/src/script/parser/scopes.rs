@@ -1,6 +1,6 @@
 //! Resolves names to local variables or to variables captured from an enclosing function.
 
-use super::VariableRef;
+use crate::script::ast::VariableRef;
 
 /// The maximum number of local variables that a function can have in scope at the same time.
 const VARIABLES_MAX: usize = 200;
@@ -54,8 +54,13 @@ impl Scopes {
         Ok(slot)
     }
 
+    /// Returns whether no variable in scope has this name.
+    pub(super) fn is_global(&self, name: &str) -> bool {
+        self.declaring_function(name).is_none()
+    }
+
     /// Returns the index of the innermost function that declares `name`.
-    pub(super) fn declaring_function(&self, name: &str) -> Option<usize> {
+    fn declaring_function(&self, name: &str) -> Option<usize> {
         self.functions.iter().rposition(|function| function.slot_of(name).is_some())
     }
 
