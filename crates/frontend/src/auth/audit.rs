@@ -11,7 +11,7 @@ use tracing::field::display;
 use tracing::info;
 
 use super::ClientContext;
-use crate::error::{CallError, status};
+use crate::error::{CallError, CallResult, status};
 
 /// Rate limit for lines about failed calls, so that a client that keeps retrying cannot fill the disk.
 const FAILURE_LINES_PER_SECOND: u32 = 20;
@@ -44,20 +44,15 @@ pub(crate) struct AuditGuard {
 }
 
 impl AuditGuard {
-    pub(crate) fn new(
-        client: ClientContext,
-        principal_name: Option<String>,
-        is_admin: bool,
-        action: AuditAction,
-    ) -> Self {
-        Self { client, principal_name, is_admin, action, is_finished: false }
+    pub(crate) fn new(client: ClientContext, name: Option<String>, is_admin: bool, action: AuditAction) -> Self {
+        Self { client, principal_name: name, is_admin, action, is_finished: false }
     }
 
-    /// Writes the audit line. `result_label` describes a successful result in one word.
-    pub(crate) fn finish<T>(mut self, result: &Result<T, CallError>, result_label: impl FnOnce(&T) -> &'static str) {
+    /// Writes the audit line, and returns `result`. `label` describes a successful result in one word.
+    pub(crate) fn finish<T>(mut self, result: CallResult<T>, label: impl FnOnce(&T) -> &'static str) -> CallResult<T> {
         self.is_finished = true;
-        match result {
-            Ok(result) => self.write(result_label(result), None, None),
+        match &result {
+            Ok(result) => self.write(label(result), None, None),
             Err(error) => {
                 let is_denied = error.denial_reason().is_some();
                 // A denied force-release is already counted by its call handler.
@@ -67,6 +62,7 @@ impl AuditGuard {
                 self.write_failure(status::reason(error), &error.to_string(), is_denied);
             }
         }
+        result
     }
 
     /// Logs a failure. Any client can cause failures, so they are rate-limited. The exception is an admin's failure

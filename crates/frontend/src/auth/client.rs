@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use leasehold_state_machine::{DenialReason, LEVEL_ACCESS, Principal, Role, StateMachine, TokenHash};
 
 use super::audit;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::metrics::{self, Api};
 
 /// Prefix of the tokens that `leasehold access grant` generates.
@@ -46,18 +46,13 @@ impl QuotaClass {
 
 impl ClientContext {
     /// Checks that the client currently has `required_role` in `namespace`.
-    pub(crate) fn check_role(
-        &self,
-        state: &StateMachine,
-        required_role: Role,
-        namespace: &str,
-    ) -> Result<(), CallError> {
+    pub(crate) fn check_role(&self, state: &StateMachine, required_role: Role, namespace: &str) -> CallResult<()> {
         let checked = state.check_access(self.principal.as_ref(), required_role, namespace);
         checked.map_err(|reason| state.denial(self.principal.as_ref(), reason, (Some(namespace), None)).into())
     }
 
     /// Rejects a client whose token is unknown, or is missing although required.
-    pub(crate) fn check_authenticated(&self, state: &StateMachine) -> Result<(), CallError> {
+    pub(crate) fn check_authenticated(&self, state: &StateMachine) -> CallResult<()> {
         match state.check_access(self.principal.as_ref(), Role::Read, "") {
             Err(reason @ (DenialReason::Unnamed | DenialReason::Unknown)) => Err(self.denial_error(state, reason)),
             _ => Ok(()),

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use self::RegistrationStatus::{Registered, Unknown, Unregistered};
 use crate::options::{DaprOptions, FrontendOptions, RedisOptions};
 
 /// Interval for polling the format level and for retrying failed registrations.
@@ -92,35 +93,28 @@ impl PasswordRegistry {
         // Without a cluster secret, permissions cannot be granted or revoked.
         let passwords =
             if options.security.is_some() { PasswordPrincipal::all_from_options(options) } else { Vec::new() };
-        let (sender, status) = watch::channel(if passwords.is_empty() {
-            RegistrationStatus::Unregistered
-        } else {
-            RegistrationStatus::Unknown
-        });
+        let (sender, status) = watch::channel(if passwords.is_empty() { Unregistered } else { Unknown });
         if !passwords.is_empty() {
-            runtime::spawn(async move {
-                stop.run_until_cancelled(register(&node, &passwords, &sender)).await;
-            });
+            runtime::spawn(async move { stop.run_until_cancelled(register(&node, &passwords, &sender)).await });
         }
         Self(status)
     }
 
     /// Returns whether this node's passwords are registered, and can therefore be revoked.
     pub(crate) fn is_registered(&self) -> bool {
-        *self.0.borrow() == RegistrationStatus::Registered
+        *self.0.borrow() == Registered
     }
 
     /// Returns the principal for a password hash. Waits until the registration status is known, because the password
     /// may have been revoked.
     pub(crate) async fn principal(&self, hash: TokenHash, deadline: Instant) -> Option<Principal> {
         let mut status = *self.0.borrow();
-        if status == RegistrationStatus::Unknown {
+        if status == Unknown {
             let mut receiver = self.0.clone();
-            let receiver =
-                timeout_at(deadline, receiver.wait_for(|status| *status != RegistrationStatus::Unknown)).await;
-            status = receiver.ok().and_then(Result::ok).map_or(RegistrationStatus::Unknown, |status| *status);
+            let changed = timeout_at(deadline, receiver.wait_for(|status| *status != Unknown)).await;
+            status = changed.ok().and_then(Result::ok).map_or(Unknown, |status| *status);
         }
-        (status != RegistrationStatus::Unregistered).then_some(Principal::Token(hash))
+        (status != Unregistered).then_some(Principal::Token(hash))
     }
 }
 
@@ -129,13 +123,9 @@ async fn register(node: &Node, passwords: &[PasswordPrincipal], status: &watch::
     loop {
         if node.read_barrier(deadline_after(SUBMIT_TIMEOUT)).await.is_ok() && node.state().cluster().is_some() {
             if node.state().level() < LEVEL_ACCESS {
-                status.send_replace(RegistrationStatus::Unregistered);
+                status.send_replace(Unregistered);
             } else if let Some(all_registered) = register_missing(node, passwords).await {
-                status.send_replace(if all_registered {
-                    RegistrationStatus::Registered
-                } else {
-                    RegistrationStatus::Unregistered
-                });
+                status.send_replace(if all_registered { Registered } else { Unregistered });
                 return;
             }
         }
@@ -148,9 +138,8 @@ async fn register(node: &Node, passwords: &[PasswordPrincipal], status: &watch::
 async fn register_missing(node: &Node, passwords: &[PasswordPrincipal]) -> Option<bool> {
     let missing: Vec<&PasswordPrincipal> = {
         let state = node.state();
-        let is_registered =
-            |password: &&PasswordPrincipal| state.access_entries().any(|entry| entry.name == password.name);
-        passwords.iter().filter(|password| !is_registered(password)).collect()
+        let is_registered = |name: &str| state.access_entries().any(|entry| entry.name == name);
+        passwords.iter().filter(|password| !is_registered(&password.name)).collect()
     };
     for PasswordPrincipal { name, hash, namespaces } in missing {
         let change = ChangeAccess::Configured { name: name.clone(), token: *hash, namespaces: namespaces.clone() };

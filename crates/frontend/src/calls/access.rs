@@ -12,7 +12,7 @@ use super::pages::{self, Page};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, metrics, validate};
 
 impl CallHandler {
@@ -22,7 +22,7 @@ impl CallHandler {
         message: v1::ListAccessRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ListAccessResponse, CallError> {
+    ) -> CallResult<v1::ListAccessResponse> {
         self.check_secret(&client)?;
         let size = validate::page_size(message.page_size)?;
         let after = pages::decode_token(&message.page_token)?;
@@ -32,10 +32,8 @@ impl CallHandler {
         entries.retain(|entry| after.as_ref().is_none_or(|after| entry.name > *after));
         entries.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         let mut page = Page::new(size);
-        page.fill(
-            entries.iter().take(size).map(|entry| convert::access_entry(entry, state.now())),
-            entries.len() > size,
-        );
+        let messages = entries.iter().take(size).map(|entry| convert::access_entry(entry, state.now()));
+        page.fill(messages, entries.len() > size);
         let (entries, more) = page.into_parts();
         let next = entries.last().filter(|_| more).map(|entry: &v1::AccessEntry| pages::encode_token(&entry.name));
         let anonymous = after.is_none().then(|| v1::UnnamedUse {
@@ -53,7 +51,7 @@ impl CallHandler {
         message: v1::ChangeAccessRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ChangeAccessResponse, CallError> {
+    ) -> CallResult<v1::ChangeAccessResponse> {
         let change = message.change.ok_or_else(|| CallError::invalid("change", "required"))?;
         let is_dry_run = matches!(&change, Change::Require(require) if require.dry_run);
         let change = parse_change(change)?;
@@ -76,9 +74,7 @@ impl CallHandler {
                 _ => Err(CallError::UnexpectedOutcome { command: "ChangeAccess" }),
             }
         };
-        let changed = changed.await;
-        audit.finish(&changed, |()| "done");
-        changed?;
+        audit.finish(changed.await, |()| "done")?;
         let Some(name) = name else { return Ok(v1::ChangeAccessResponse::default()) };
         // The change is committed, so the call must not fail. If the barrier fails, the response may lack the entry.
         let _best_effort = self.read_barrier(time).await;
@@ -91,37 +87,33 @@ impl CallHandler {
     async fn classify_rejection(&self, rejection: Rejection, change: &ChangeAccess, time: CallTiming) -> CallError {
         let Rejection::Invalid { field, problem } = rejection else { return rejection.into() };
         let _best_effort = self.read_barrier(time).await;
-        let principal_exists = principal_name_of(change)
+        let exists = principal_name_of(change)
             .is_some_and(|name| self.node.state().access_entries().any(|entry| entry.name == name));
         match (field.as_str(), change) {
             ("name", ChangeAccess::Rotate { .. } | ChangeAccess::DropOld { .. } | ChangeAccess::Revoke { .. })
-                if !principal_exists =>
+                if !exists =>
             {
                 CallError::UnknownPrincipal(format!("{problem}; nothing was done"))
             }
             ("token", _) => CallError::PrincipalConflict(problem),
-            ("name", _) if principal_exists => CallError::PrincipalConflict(problem),
+            ("name", _) if exists => CallError::PrincipalConflict(problem),
             _ => CallError::Invalid { field, problem },
         }
     }
 
     /// Rejects a change that would require tokens while a peer port accepts plaintext, because that port allows writing
     /// to the log without a token.
-    async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> Result<(), CallError> {
+    async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> CallResult<()> {
         let ChangeAccess::Require { on: true } = change else { return Ok(()) };
         self.read_barrier(time).await?;
         let level = self.node.state().level();
         if level < LEVEL_ACCESS {
             return Err(SubmitError::LevelTooLow { needed: LEVEL_ACCESS, level }.into());
         }
-        let plaintext_nodes = self.node.status().await.nodes.into_iter().filter(|node| node.encryption != "required");
-        let plaintext_nodes: Vec<String> =
-            plaintext_nodes.map(|node| format!("node {}{}", node.id, encryption_suffix(&node.encryption))).collect();
-        if plaintext_nodes.is_empty() {
-            Ok(())
-        } else {
-            Err(CallError::PlaintextPeers { nodes: plaintext_nodes.join(", ") })
-        }
+        let nodes = self.node.status().await.nodes.into_iter().filter(|node| node.encryption != "required");
+        let nodes: Vec<String> =
+            nodes.map(|node| format!("node {}{}", node.id, encryption_suffix(&node.encryption))).collect();
+        if nodes.is_empty() { Ok(()) } else { Err(CallError::PlaintextPeers { nodes: nodes.join(", ") }) }
     }
 }
 
@@ -149,7 +141,7 @@ fn principal_name_of(change: &ChangeAccess) -> Option<&str> {
     }
 }
 
-fn parse_change(change: Change) -> Result<ChangeAccess, CallError> {
+fn parse_change(change: Change) -> CallResult<ChangeAccess> {
     Ok(match change {
         Change::Grant(v1::GrantAccess { name, token_sha256, role, namespaces }) => {
             let role = match v1::AccessRole::try_from(role) {
@@ -171,10 +163,7 @@ fn parse_change(change: Change) -> Result<ChangeAccess, CallError> {
     })
 }
 
-fn token_hash(bytes: &[u8]) -> Result<TokenHash, CallError> {
-    let hash = bytes.try_into().map(TokenHash);
-    hash.map_err(|_| {
-        let problem = format!("got {} bytes, but the SHA-256 of a token is 32 bytes", bytes.len());
-        CallError::invalid("token_sha256", problem)
-    })
+fn token_hash(bytes: &[u8]) -> CallResult<TokenHash> {
+    let problem = || format!("got {} bytes, but the SHA-256 of a token is 32 bytes", bytes.len());
+    bytes.try_into().map(TokenHash).map_err(|_| CallError::invalid("token_sha256", problem()))
 }

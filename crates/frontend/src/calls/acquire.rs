@@ -22,7 +22,7 @@ use tokio::time::timeout_at;
 use super::cancel::CancelGuard;
 use super::{CallHandler, CallTiming, WaitEnd, waits};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 /// A response that has not been delivered yet. Dropping it releases the acquired locks.
@@ -105,7 +105,7 @@ impl CallHandler {
         &self,
         mut message: v1::AcquireRequest,
         client: &ClientContext,
-    ) -> Result<ValidatedAcquire, CallError> {
+    ) -> CallResult<ValidatedAcquire> {
         self.check_health()?;
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let (request, lowest_unanswered, generated) = match message.request_id {
@@ -125,11 +125,7 @@ impl CallHandler {
         };
         if !matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             // A conversion does not add a grant, so it is exempt from these checks.
-            self.check_can_grant(request)?;
-            // A retry may only be fetching the result of an earlier attempt, so it skips the memory check.
-            if acquire.attempt <= 1 {
-                self.memory.check()?;
-            }
+            self.check_can_grant(request, acquire.attempt)?;
         }
         failpoint!("acquire::submit::before", pass);
         let mut guard = self.cancel_queue.guard(request, acquire.attempt, level, generated);
@@ -144,7 +140,7 @@ impl CallHandler {
         message: v1::AcquireRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<GuardedResponse, CallError> {
+    ) -> CallResult<GuardedResponse> {
         let validated = self.validate_acquire(message, &client)?;
         self.submit_acquire(validated, time, client).await
     }
@@ -155,7 +151,7 @@ impl CallHandler {
         validated: ValidatedAcquire,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<GuardedResponse, CallError> {
+    ) -> CallResult<GuardedResponse> {
         let ValidatedAcquire { acquire, mut guard, may_be_busy, may_be_unauthorized } = validated;
         if may_be_unauthorized {
             let lock = acquire.locks.first().map(|lock| &*lock.name);
@@ -172,10 +168,7 @@ impl CallHandler {
                 Ok(Some(held)) => {
                     return Ok(unguarded_response(self.redact_acquire_response(&client, convert::held(held)), guard));
                 }
-                Err(error) => {
-                    guard.disarm();
-                    return Err(error);
-                }
+                Err(error) => return Err(unguarded_error(error, guard)),
             }
         }
         let acquire = Operation::Acquire(acquire);
@@ -210,16 +203,13 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
         mut guard: CancelGuard,
-    ) -> Result<GuardedResponse, CallError> {
+    ) -> CallResult<GuardedResponse> {
         // Register before submitting, because this node may apply the grant before the outcome arrives.
         let share = self.quotas.waits.try_acquire(self.quota_class(client.principal));
         let registered = share.and_then(|share| Ok((share, self.waits.register(acquire.request, acquire.attempt)?)));
         let (_share, mut wait) = match registered {
             Ok(registered) => registered,
-            Err(error) => {
-                guard.disarm();
-                return Err(error);
-            }
+            Err(error) => return Err(unguarded_error(error, guard)),
         };
         let queue = QueueKey::from_acquire(&acquire);
         let outlives_call = survives_aborted_call(&acquire, &guard);
@@ -269,28 +259,19 @@ impl CallHandler {
         outcome: Result<Outcome, SubmitError>,
         mut guard: CancelGuard,
         client: &ClientContext,
-    ) -> Result<GuardedResponse, CallError> {
+    ) -> CallResult<GuardedResponse> {
         guard.record_outcome(&outcome);
+        let redact = |response| self.redact_acquire_response(client, response);
         match outcome {
             Ok(Outcome::Granted(granted)) => Ok(guarded_response(convert::granted(granted), guard)),
-            Ok(Outcome::Held(held)) => {
-                Ok(unguarded_response(self.redact_acquire_response(client, convert::held(held)), guard))
-            }
+            Ok(Outcome::Held(held)) => Ok(unguarded_response(redact(convert::held(held)), guard)),
             Ok(Outcome::Ended(ended)) => Ok(unguarded_response(convert::ended(ended), guard)),
-            Ok(Outcome::Deadlock(deadlock)) => {
-                Ok(unguarded_response(self.redact_acquire_response(client, convert::deadlock(deadlock)), guard))
-            }
-            Ok(Outcome::Refused(rejection)) => {
-                guard.disarm();
-                Err(rejection.into())
-            }
+            Ok(Outcome::Deadlock(deadlock)) => Ok(unguarded_response(redact(convert::deadlock(deadlock)), guard)),
+            Ok(Outcome::Refused(rejection)) => Err(unguarded_error(rejection.into(), guard)),
             // A queued try-lock, or the outcome of a different command. Dropping the guard undoes any effect.
             Ok(_) => Err(CallError::UnexpectedOutcome { command: "Acquire" }),
             Err(error @ SubmitError::OutcomeUnknown) => Err(disarm_if_retryable(guard, error.into())),
-            Err(error) => {
-                guard.disarm();
-                Err(error.into())
-            }
+            Err(error) => Err(unguarded_error(error.into(), guard)),
         }
     }
 
@@ -300,7 +281,7 @@ impl CallHandler {
         queue: &QueueKey,
         mut guard: CancelGuard,
         client: &ClientContext,
-    ) -> Result<GuardedResponse, CallError> {
+    ) -> CallResult<GuardedResponse> {
         match end {
             WaitEnd::Granted(granted) => {
                 guard.record_grant();
@@ -310,28 +291,20 @@ impl CallHandler {
             WaitEnd::Ended(ended) if ended.reason == LossReason::Cancelled => {
                 // The wait may have been canceled because its principal was revoked.
                 if let Err(revoked) = client.check_authenticated(&self.node.state()) {
-                    guard.disarm();
-                    return Err(revoked);
+                    return Err(unguarded_error(revoked, guard));
                 }
                 if guard.has_generated_id() {
                     // The leader considered this node down and canceled its waits (see `orphans`).
-                    guard.disarm();
-                    return Err(CallError::WaitDropped);
+                    return Err(unguarded_error(CallError::WaitDropped, guard));
                 }
                 Ok(unguarded_response(convert::ended(ended), guard))
             }
             WaitEnd::Ended(ended) => Ok(unguarded_response(convert::ended(ended), guard)),
-            WaitEnd::Superseded { by } => {
-                guard.disarm();
-                Err(CallError::Superseded { by })
-            }
+            WaitEnd::Superseded { by } => Err(unguarded_error(CallError::Superseded { by }, guard)),
             WaitEnd::NoLeader if guard.has_generated_id() => Err(CallError::WaitDropped),
             WaitEnd::NoLeader => Err(disarm_if_retryable(guard, CallError::WaitLeaderLost)),
             // The client retries on another node with the same request id.
-            WaitEnd::Stopping => {
-                guard.disarm();
-                Err(CallError::Stopping)
-            }
+            WaitEnd::Stopping => Err(unguarded_error(CallError::Stopping, guard)),
         }
     }
 
@@ -346,24 +319,19 @@ impl CallHandler {
         message: v1::CancelAcquireRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::CancelAcquireResponse, CallError> {
+    ) -> CallResult<v1::CancelAcquireResponse> {
         self.check_health()?;
         let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "required"))?;
-        let cancel = CancelAcquire {
-            request: validate::request_id(id)?,
-            attempt: validate::attempt(message.attempt),
-            unless_renewed: false,
-        };
+        let (request, attempt) = (validate::request_id(id)?, validate::attempt(message.attempt));
         if client.principal.is_none() {
             // The state machine treats a cancel without a principal as issued by a node, so anonymous clients must be
             // checked here.
             client.check_authenticated(&self.node.state())?;
         }
-        let cancel = Operation::CancelAcquire(cancel);
+        let cancel = Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false });
         match self.node.submit_as(client.principal, cancel, time.deadline()).await?.into_certain()? {
             Outcome::Cancelled(cancelled) => Ok(convert::cancelled(cancelled)),
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "CancelAcquire" }),
+            other => Err(CallError::from_outcome(other, "CancelAcquire")),
         }
     }
 }
@@ -408,11 +376,14 @@ fn unguarded_response(response: v1::AcquireResponse, guard: CancelGuard) -> Guar
     GuardedResponse { response, guard: None }
 }
 
+/// Passes on an error that leaves nothing to cancel.
+fn unguarded_error(error: CallError, guard: CancelGuard) -> CallError {
+    guard.disarm();
+    error
+}
+
 /// Leaves the acquire in effect so that the client can retry it. If the request id was generated, the client cannot
 /// retry, and dropping the guard cancels the acquire.
 fn disarm_if_retryable(guard: CancelGuard, error: CallError) -> CallError {
-    if !guard.has_generated_id() {
-        guard.disarm();
-    }
-    error
+    if guard.has_generated_id() { error } else { unguarded_error(error, guard) }
 }

@@ -5,14 +5,14 @@ use leasehold_state_machine::{DenialReason, Principal, Role};
 use super::{CallHandler, CallTiming};
 use crate::auth::audit::{AuditAction, AuditGuard};
 use crate::auth::{ClientContext, is_known_principal};
-use crate::error::CallError;
+use crate::error::CallResult;
 
 /// The namespace to check for cluster-wide permissions. Only the pattern `*` matches it.
 pub(super) const WHOLE_CLUSTER: &str = "*";
 
 impl CallHandler {
     /// Requires the cluster secret, if one is configured.
-    pub(super) fn check_operator(&self, client: &ClientContext) -> Result<(), CallError> {
+    pub(super) fn check_operator(&self, client: &ClientContext) -> CallResult<()> {
         if self.options.security.is_some() { self.check_secret(client) } else { Ok(()) }
     }
 
@@ -30,7 +30,7 @@ impl CallHandler {
         required_role: Role,
         namespace: &str,
         time: CallTiming,
-    ) -> Result<(), CallError> {
+    ) -> CallResult<()> {
         if client.check_role(&self.node.state(), required_role, namespace).is_ok() {
             return Ok(());
         }
@@ -50,7 +50,7 @@ impl CallHandler {
     }
 
     /// Rejects a client that has not authenticated with the cluster secret.
-    pub(super) fn check_secret(&self, client: &ClientContext) -> Result<(), CallError> {
+    pub(super) fn check_secret(&self, client: &ClientContext) -> CallResult<()> {
         match client.principal {
             Some(Principal::Secret) => Ok(()),
             _ => Err(client.denial_error(&self.node.state(), DenialReason::SecretNeeded)),

@@ -19,7 +19,7 @@ use super::read::elapsed_ms;
 use super::release::{ReleaseTargets, resolve_release};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::validate;
 
 /// Maximum number of attempts with a read barrier before a call gives up on a lock that keeps changing hands.
@@ -74,7 +74,7 @@ impl CallHandler {
 
     /// Makes subsequent reads linearizable, and returns the leader's clock if the leader reported it. Fails if this
     /// node lags so far that it rejects calls, because another node can respond sooner.
-    pub(crate) async fn read_barrier(&self, time: CallTiming) -> Result<Option<LogTime>, CallError> {
+    pub(crate) async fn read_barrier(&self, time: CallTiming) -> CallResult<Option<LogTime>> {
         self.check_health()?;
         tokio::select! {
             biased;
@@ -100,7 +100,7 @@ impl CallHandler {
         locks: Vec<HeldLock>,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<CompareOutcome, CallError> {
+    ) -> CallResult<CompareOutcome> {
         self.check_health()?;
         let all_or_nothing = locks.len() > 1;
         let targets = ReleaseTargets::new(&locks, &self.node.state());
@@ -115,8 +115,7 @@ impl CallHandler {
                 let done = released.iter().all(|result| result.released);
                 Ok(if done { CompareOutcome::Applied } else { CompareOutcome::Conflict })
             }
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "Release" }),
+            other => Err(CallError::from_outcome(other, "Release")),
         }
     }
 
@@ -128,7 +127,7 @@ impl CallHandler {
         ttl: NewTtl,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<CompareOutcome, CallError> {
+    ) -> CallResult<CompareOutcome> {
         self.check_health()?;
         let (NewTtl::Fixed(ttl_ms) | NewTtl::Derived(ttl_ms)) = ttl;
         let renewal =
@@ -178,7 +177,7 @@ impl CallHandler {
         owner: &str,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<UnlockOutcome, CallError> {
+    ) -> CallResult<UnlockOutcome> {
         self.check_health()?;
         validate::lock_name("name", name)?;
         if client.principal.is_some() {

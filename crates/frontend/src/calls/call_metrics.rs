@@ -6,7 +6,7 @@ use leasehold_consensus::clock::deadline_after;
 use tokio::time::Instant;
 
 use crate::auth::ClientContext;
-use crate::error::{CallError, status};
+use crate::error::{CallError, CallResult, status};
 use crate::metrics::{self, Api};
 
 /// A call in progress. If it is dropped before it finishes, the call is counted as `given_up`.
@@ -14,7 +14,8 @@ pub(crate) struct CallTimer {
     api: Api,
     call: &'static str,
     started_at: Instant,
-    is_recorded: bool,
+    /// The label that is recorded when the timer is dropped.
+    result: &'static str,
 }
 
 impl CallTimer {
@@ -23,12 +24,12 @@ impl CallTimer {
     }
 
     pub(crate) fn with_start_time(started_at: Instant, api: Api, call: &'static str) -> Self {
-        Self { api, call, started_at, is_recorded: false }
+        Self { api, call, started_at, result: "given_up" }
     }
 
     /// Records the call with a result label, which must come from a small fixed set such as `ok`, `held` and `refused`.
     pub(crate) fn finish_with_label(mut self, result: &'static str) {
-        self.record(result);
+        self.result = result;
     }
 
     /// Records the call under the reason of its error, and writes an audit line if it was denied.
@@ -38,24 +39,17 @@ impl CallTimer {
     }
 
     /// Records the call as successful or failed, depending on `result`.
-    pub(crate) fn finish<T>(self, client: &ClientContext, result: &Result<T, CallError>) {
+    pub(crate) fn finish<T>(self, client: &ClientContext, result: &CallResult<T>) {
         match result {
             Ok(_) => self.finish_with_label("ok"),
             Err(error) => self.fail(client, error),
         }
     }
-
-    fn record(&mut self, result: &'static str) {
-        self.is_recorded = true;
-        let elapsed = deadline_after(Duration::ZERO).saturating_duration_since(self.started_at);
-        metrics::record_call(self.api, self.call, result, elapsed);
-    }
 }
 
 impl Drop for CallTimer {
     fn drop(&mut self) {
-        if !self.is_recorded {
-            self.record("given_up");
-        }
+        let elapsed = deadline_after(Duration::ZERO).saturating_duration_since(self.started_at);
+        metrics::record_call(self.api, self.call, self.result, elapsed);
     }
 }

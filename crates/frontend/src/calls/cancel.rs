@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::generated_ids::GeneratedId;
-use super::submit::Submit;
+use super::submit::{Submit, SubmitResult};
 
 /// Maximum number of queued cancels. Further ones are dropped, and their waits or leases are left to expire.
 const QUEUED_MAX: usize = 65_536;
@@ -49,6 +49,15 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Queue of cancels for aborted calls. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct CancelQueue(mpsc::Sender<CancelJob>);
+
+/// The time limits of a cancel.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timeouts {
+    /// Limits each attempt.
+    pub(crate) attempt: Duration,
+    /// Limits all attempts for a client-supplied id.
+    pub(crate) total: Duration,
+}
 
 /// The cleanup for one aborted call.
 #[derive(Debug)]
@@ -73,8 +82,6 @@ enum SendState {
     /// This copy of the request was queued or granted.
     Effective,
 }
-
-type SubmitResult = Result<Outcome, SubmitError>;
 
 /// The pending outcome of a submitted acquire.
 struct Submission(Pin<Box<dyn Future<Output = SubmitResult> + Send>>);
@@ -115,16 +122,10 @@ impl CancelJob {
 }
 
 impl CancelQueue {
-    /// Starts the background task that submits cancels. `attempt_timeout` limits each attempt, and `total_timeout`
-    /// limits all attempts for a client-supplied id.
-    pub(crate) fn start<S: Submit>(
-        node: S,
-        attempt_timeout: Duration,
-        total_timeout: Duration,
-        stop: CancellationToken,
-    ) -> Self {
+    /// Starts the background task that submits cancels.
+    pub(crate) fn start<S: Submit>(node: S, timeouts: Timeouts, stop: CancellationToken) -> Self {
         let (sender, jobs) = mpsc::channel(QUEUED_MAX);
-        runtime::spawn(run(node, attempt_timeout, total_timeout, jobs, stop));
+        runtime::spawn(run(node, timeouts, jobs, stop));
         Self(sender)
     }
 
@@ -207,11 +208,9 @@ impl CancelGuard {
     pub(crate) async fn cancel_now<S: Submit>(mut self, node: &S) {
         self.armed = false;
         let Some(job) = self.job.take() else { return };
+        let timeouts = Timeouts { attempt: SHUTDOWN_TIMEOUT, total: SHUTDOWN_TIMEOUT };
         // Use a separate task, because the client may drop this call at any time.
-        let task = runtime::spawn(tokio::time::timeout(
-            SHUTDOWN_TIMEOUT,
-            cancel(node.clone(), job, SHUTDOWN_TIMEOUT, SHUTDOWN_TIMEOUT),
-        ));
+        let task = runtime::spawn(tokio::time::timeout(SHUTDOWN_TIMEOUT, cancel(node.clone(), job, timeouts)));
         let _result = task.await;
     }
 
@@ -237,20 +236,14 @@ impl Drop for CancelGuard {
     }
 }
 
-async fn run<S: Submit>(
-    node: S,
-    attempt_timeout: Duration,
-    total_timeout: Duration,
-    mut jobs: mpsc::Receiver<CancelJob>,
-    stop: CancellationToken,
-) {
+async fn run<S: Submit>(node: S, timeouts: Timeouts, mut jobs: mpsc::Receiver<CancelJob>, stop: CancellationToken) {
     let mut in_flight = FuturesUnordered::new();
     let mut is_open = true;
     while is_open || !in_flight.is_empty() {
         tokio::select! {
             () = stop.cancelled() => return,
             job = jobs.recv(), if is_open && in_flight.len() < IN_FLIGHT_MAX => match job {
-                Some(job) => in_flight.push(cancel(node.clone(), job, attempt_timeout, total_timeout)),
+                Some(job) => in_flight.push(cancel(node.clone(), job, timeouts)),
                 None => is_open = false,
             },
             Some(()) = in_flight.next() => {}
@@ -258,16 +251,16 @@ async fn run<S: Submit>(
     }
 }
 
-async fn cancel<S: Submit>(node: S, mut job: CancelJob, attempt_timeout: Duration, total_timeout: Duration) {
+async fn cancel<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeouts) {
     if let SendState::Pending(Submission(result)) = &mut job.send_state {
         let result = result.await;
         job.record_outcome(&result);
     }
     let Some(operation) = job.cancel_operation() else { return };
-    let final_deadline = job.generated.is_none().then(|| deadline_after(total_timeout));
+    let final_deadline = job.generated.is_none().then(|| deadline_after(timeouts.total));
     let mut backoff = INITIAL_BACKOFF;
     loop {
-        let deadline = deadline_after(attempt_timeout);
+        let deadline = deadline_after(timeouts.attempt);
         let deadline = final_deadline.map_or(deadline, |final_deadline| final_deadline.min(deadline));
         let server_delay = match node.submit(None, operation.clone(), deadline).await {
             Ok(_) | Err(SubmitError::Stopping) => return,

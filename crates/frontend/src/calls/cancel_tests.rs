@@ -61,7 +61,8 @@ fn fixture_with_timeout(total: Duration, failures: u32) -> CancelFixture {
     let (sender, sent) = mpsc::unbounded_channel();
     let (outcome, outcome_rx) = watch::channel(None);
     let node = FlakyNode { failures: Arc::new(Mutex::new(failures)), outcome: outcome_rx, sent: sender };
-    let cancels = CancelQueue::start(node.clone(), Duration::from_secs(1), total, CancellationToken::new());
+    let timeouts = Timeouts { attempt: Duration::from_secs(1), total };
+    let cancels = CancelQueue::start(node.clone(), timeouts, CancellationToken::new());
     CancelFixture { node, outcome, cancels, sent }
 }
 

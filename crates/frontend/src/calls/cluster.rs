@@ -13,7 +13,7 @@ use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
 use crate::convert;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 const ADDRESS_CHANGE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Responses to clients that wait for an address change are spread over this period, so that they are not all sent at
@@ -30,7 +30,7 @@ impl CallHandler {
 
     /// Denies the full status to a client without a valid token if tokens are required. The check uses the local state,
     /// so that the status is available without a quorum.
-    pub(crate) fn authorize_status(&self, client: &ClientContext) -> Result<(), CallError> {
+    pub(crate) fn authorize_status(&self, client: &ClientContext) -> CallResult<()> {
         let state = self.node.state();
         if state.is_token_required() { client.check_authenticated(&state) } else { Ok(()) }
     }
@@ -62,8 +62,7 @@ impl CallHandler {
 
     /// Waits up to `wait_ms` until some node has an address that is not in the request's `known_addresses`.
     pub(crate) async fn wait_for_address_change(&self, request: &v1::StatusRequest) {
-        let wait =
-            Duration::from_millis(request.wait_ms.into()).min(ADDRESS_CHANGE_WAIT_MAX).min(self.options.call_max);
+        let wait = Duration::from_millis(request.wait_ms.into()).min(ADDRESS_CHANGE_WAIT_MAX);
         let is_new = |address: &String| !request.known_addresses.contains(address);
         let mut address_changes = self.node.address_changes();
         let changed = async {
@@ -78,7 +77,7 @@ impl CallHandler {
             }
         };
         // A timeout is not an error.
-        let _result = tokio::time::timeout(wait, changed).await;
+        let _result = tokio::time::timeout(wait.min(self.options.call_max), changed).await;
     }
 
     /// Raises the format level if all members support the new one.
@@ -87,17 +86,15 @@ impl CallHandler {
         message: v1::RaiseLevelRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::RaiseLevelResponse, CallError> {
+    ) -> CallResult<v1::RaiseLevelResponse> {
         let level = (message.level != 0).then_some(message.level);
         let audit = self.begin_audit(client, AuditAction::RaiseLevel(level));
         let raised = async {
             self.check_operator(&client)?;
             self.check_health()?;
-            Ok::<_, CallError>(convert::raise_level_response(self.node.raise_level(level, time.deadline()).await?))
+            Ok(convert::raise_level_response(self.node.raise_level(level, time.deadline()).await?))
         };
-        let raised = raised.await;
-        audit.finish(&raised, |_| "done");
-        raised
+        audit.finish(raised.await, |_| "done")
     }
 
     pub(crate) async fn transfer_leader(
@@ -105,25 +102,19 @@ impl CallHandler {
         message: v1::TransferLeaderRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::TransferLeaderResponse, CallError> {
+    ) -> CallResult<v1::TransferLeaderResponse> {
         let node = (message.node != 0).then_some(message.node);
         let audit = self.begin_audit(client, AuditAction::TransferLeader(node));
         let transferred = async {
             self.check_operator(&client)?;
-            Ok::<_, CallError>(self.node.transfer_leader(node, time.deadline()).await?)
+            Ok(self.node.transfer_leader(node, time.deadline()).await?)
         };
-        let transferred = transferred.await;
-        audit.finish(&transferred, |_| "done");
-        let transferred = transferred?;
+        let transferred = audit.finish(transferred.await, |_| "done")?;
         Ok(v1::TransferLeaderResponse { leader: transferred.leader, leader_before: transferred.previous })
     }
 
     /// Returns a backup of the cluster. It includes all principals, so it requires the `admin` role in all namespaces.
-    pub(crate) async fn backup(
-        &self,
-        time: CallTiming,
-        client: ClientContext,
-    ) -> Result<v1::BackupResponse, CallError> {
+    pub(crate) async fn backup(&self, time: CallTiming, client: ClientContext) -> CallResult<v1::BackupResponse> {
         self.authorize(&client, Role::Admin, WHOLE_CLUSTER, time).await?;
         let backup = self.node.backup(time.deadline()).await?.ok_or(Rejection::NotFounded)?;
         client.check_role(&self.node.state(), Role::Admin, WHOLE_CLUSTER)?;
@@ -135,7 +126,7 @@ impl CallHandler {
         message: v1::RemoveNodeRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::RemoveNodeResponse, CallError> {
+    ) -> CallResult<v1::RemoveNodeResponse> {
         let audit = self.begin_audit(client, AuditAction::RemoveNode(message.node));
         let removed = async {
             self.check_operator(&client)?;
@@ -148,8 +139,6 @@ impl CallHandler {
                 }
             }
         };
-        let removed = removed.await;
-        audit.finish(&removed, |_| "done");
-        removed
+        audit.finish(removed.await, |_| "done")
     }
 }

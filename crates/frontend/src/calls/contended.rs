@@ -1,7 +1,5 @@
 //! Lists contended locks, longest wait first.
 
-use std::cmp::Reverse;
-
 use leasehold_proto::v1;
 use leasehold_state_machine::{ContendedLock, LISTED_MAX, Role, StateMachine};
 
@@ -9,7 +7,7 @@ use super::pages::{self, Page};
 use super::read::{LOCKS_PER_CHUNK, applied_index, elapsed_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::CallResult;
 use crate::{convert, validate};
 
 impl CallHandler {
@@ -19,7 +17,7 @@ impl CallHandler {
         message: v1::ListRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ListResponse, CallError> {
+    ) -> CallResult<v1::ListResponse> {
         let namespace = validate::namespace(message.namespace)?;
         validate::prefix(&message.prefix)?;
         let size = validate::page_size(message.page_size)?;
@@ -49,13 +47,9 @@ impl CallHandler {
         let is_same =
             |lock: &ContendedLock, info: &v1::LockInfo| lock.name == info.name && *lock.namespace == info.namespace;
         let last = locks.last().map_or(found.last(), |last| found.iter().find(|lock| is_same(lock, last)));
-        let next = last.filter(|_| more || found.len() > size).map(encode_page_token);
-        Ok(v1::ListResponse {
-            locks,
-            next_page_token: next.unwrap_or_default(),
-            longest_wait_first: true,
-            all_namespaces: message.all_namespaces,
-        })
+        let next_page_token = last.filter(|_| more || found.len() > size).map(encode_page_token).unwrap_or_default();
+        let all_namespaces = message.all_namespaces;
+        Ok(v1::ListResponse { locks, next_page_token, longest_wait_first: true, all_namespaces })
     }
 
     /// Returns up to `limit` contended locks that follow `after`, longest wait first.
@@ -65,7 +59,7 @@ impl CallHandler {
         prefix: &str,
         after: Option<&ContendedLock>,
         limit: usize,
-    ) -> Result<Vec<ContendedLock>, CallError> {
+    ) -> CallResult<Vec<ContendedLock>> {
         let mut longest = Vec::new();
         // Once `limit` locks have been found, locks whose first waiter arrived later can be skipped.
         let mut waiter_max = u64::MAX;
@@ -73,13 +67,8 @@ impl CallHandler {
             let found = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
-                state.contended_locks_in_chunk(
-                    |namespace| scope.includes(&state, namespace),
-                    prefix,
-                    after,
-                    waiter_max,
-                    chunk_index,
-                )
+                let includes = |namespace: &str| scope.includes(&state, namespace);
+                state.contended_locks_in_chunk(includes, prefix, after, waiter_max, chunk_index)
             };
             let Some(found) = found else { break };
             longest.extend(found);
@@ -103,7 +92,7 @@ struct ListScope<'a> {
 }
 
 impl ListScope<'_> {
-    fn authorize(&self, state: &StateMachine) -> Result<(), CallError> {
+    fn authorize(&self, state: &StateMachine) -> CallResult<()> {
         match self.only_namespace {
             Some(namespace) => self.client.check_role(state, Role::Read, namespace),
             None => self.client.check_authenticated(state),
@@ -121,11 +110,8 @@ fn dedup_and_truncate(found: &mut Vec<ContendedLock>, limit: usize) {
     // The state is scanned in chunks, and a waiter can leave in between. If a lock is found twice, keep the later
     // waiter, which has the higher number.
     found.sort_unstable_by(|one, other| {
-        (&one.namespace, &one.name, Reverse(one.oldest_waiter)).cmp(&(
-            &other.namespace,
-            &other.name,
-            Reverse(other.oldest_waiter),
-        ))
+        let by_name = (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name));
+        by_name.then(other.oldest_waiter.cmp(&one.oldest_waiter))
     });
     found.dedup_by(|next, kept| next.name == kept.name && next.namespace == kept.namespace);
     found.sort_unstable();
@@ -141,7 +127,7 @@ fn encode_page_token(last: &ContendedLock) -> String {
 }
 
 /// Returns the last lock of the previous page, or `None` if the token is empty.
-fn decode_page_token(token: &str) -> Result<Option<ContendedLock>, CallError> {
+fn decode_page_token(token: &str) -> CallResult<Option<ContendedLock>> {
     if token.is_empty() {
         return Ok(None);
     }
@@ -154,6 +140,7 @@ fn decode_page_token(token: &str) -> Result<Option<ContendedLock>, CallError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::CallError;
 
     fn lock(oldest_waiter: u64, name: &str) -> ContendedLock {
         ContendedLock { oldest_waiter, name: name.into(), namespace: "".into() }

@@ -6,7 +6,7 @@ use leasehold_state_machine::LISTED_MAX;
 use super::read::{applied_index, elapsed_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 impl CallHandler {
@@ -16,7 +16,7 @@ impl CallHandler {
         message: v1::HistoryRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::HistoryResponse, CallError> {
+    ) -> CallResult<v1::HistoryResponse> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let limit = validate::list_length("limit", message.limit)?;
@@ -24,11 +24,8 @@ impl CallHandler {
         let (lock, read_index) = {
             let state = self.authorized_state(&client, &namespace)?;
             let lock = state.lock_truncated(&namespace, &message.name, LISTED_MAX);
-            (
-                lock.unwrap_or_else(|| convert::free_lock(namespace, message.name))
-                    .advanced_by(elapsed_ms(&state, clock)),
-                applied_index(&state),
-            )
+            let lock = lock.unwrap_or_else(|| convert::free_lock(namespace, message.name));
+            (lock.advanced_by(elapsed_ms(&state, clock)), applied_index(&state))
         };
         // An entry becomes visible in the state just before its events reach the hub, so wait until the hub has them.
         self.node.applied().wait_for(|applied| *applied >= read_index).await.map_err(|_| CallError::Stopping)?;

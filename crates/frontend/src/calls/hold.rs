@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::{SubmitError, SubmitOutcome};
-use leasehold_proto::v1;
+use leasehold_consensus::SubmitOutcome;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::hold_refused::Reason;
 use leasehold_proto::v1::hold_response::State;
+use leasehold_proto::v1::{self, EndHoldRequest};
 use leasehold_state_machine::{
     EndHold, EndedOutcome, GrantOutcome, Hold, LeaseRequest, LogTime, LossReason, Operation, Outcome, Rejection,
     RequestView, StateMachine, Wait,
@@ -18,9 +18,10 @@ use leasehold_state_machine::{
 use tokio::time::{Instant, timeout_at};
 
 use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
+use super::submit::SubmitReply;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 /// Maximum duration of a long poll, so that proxies do not consider the connection dead.
@@ -77,16 +78,12 @@ impl CallHandler {
         message: v1::HoldRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::HoldResponse, CallError> {
+    ) -> CallResult<v1::HoldResponse> {
         let validated = self.validate_hold(message, &client)?;
         Ok(v1::HoldResponse { state: Some(self.run_hold(validated, time, client).await?) })
     }
 
-    pub(crate) fn validate_hold(
-        &self,
-        message: v1::HoldRequest,
-        client: &ClientContext,
-    ) -> Result<ValidatedHold, CallError> {
+    pub(crate) fn validate_hold(&self, message: v1::HoldRequest, client: &ClientContext) -> CallResult<ValidatedHold> {
         self.check_health()?;
         let wait = Duration::from_millis(message.wait_ms.unwrap_or(0));
         let namespace = validate::namespace(message.namespace.clone())?;
@@ -97,10 +94,7 @@ impl CallHandler {
             && state.precheck_try_lock(&hold.acquire, LogTime(0)).is_some();
         drop(state);
         if hold.token.is_none() {
-            self.check_can_grant(hold.acquire.request)?;
-            if hold.acquire.attempt <= 1 {
-                self.memory.check()?;
-            }
+            self.check_can_grant(hold.acquire.request, hold.acquire.attempt)?;
         }
         let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("it was made so") };
         let poll_timeout = wait.min(Duration::from_millis(ttl_ms / 3)).min(POLL_TIMEOUT_MAX);
@@ -112,7 +106,7 @@ impl CallHandler {
         validated: ValidatedHold,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<State, CallError> {
+    ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
         if validated.may_be_busy
             && let Some(denied) = Box::pin(self.deny_if_busy(&validated.hold, time, &client)).await?
@@ -128,12 +122,7 @@ impl CallHandler {
     }
 
     /// Denies a try-lock without a log entry if "held" is its only possible outcome (M23).
-    async fn deny_if_busy(
-        &self,
-        hold: &Hold,
-        time: CallTiming,
-        client: &ClientContext,
-    ) -> Result<Option<State>, CallError> {
+    async fn deny_if_busy(&self, hold: &Hold, time: CallTiming, client: &ClientContext) -> CallResult<Option<State>> {
         if !self.is_busy_after_own_writes(&hold.acquire, time).await {
             return Ok(None);
         }
@@ -142,12 +131,7 @@ impl CallHandler {
     }
 
     /// Submits a hold, and then waits for its grant or its loss.
-    async fn long_poll(
-        &self,
-        validated: ValidatedHold,
-        time: CallTiming,
-        client: ClientContext,
-    ) -> Result<State, CallError> {
+    async fn long_poll(&self, validated: ValidatedHold, time: CallTiming, client: ClientContext) -> CallResult<State> {
         let ValidatedHold { ref hold, ttl_ms, poll_timeout, .. } = validated;
         let (request, is_renewal) = (hold.acquire.request, hold.token.is_some());
         // Subscribe before submitting, because this node may apply the grant before the outcome arrives.
@@ -186,9 +170,7 @@ impl CallHandler {
                         let granted = self.extend_to_full_ttl(hold, granted, &client).await;
                         held_state(&granted, names, ttl_ms.min(granted.left_ms))
                     }
-                    Ok(HoldUpdate::WaitEnded(LossReason::Released)) => {
-                        lost_state(Some(LossReason::Released), String::new())
-                    }
+                    Ok(HoldUpdate::WaitEnded(reason @ LossReason::Released)) => lost_state(Some(reason), String::new()),
                     Ok(HoldUpdate::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
                     // Waiters ahead of this one may have left in the meantime.
                     _ => pending.waiting_state(
@@ -204,9 +186,9 @@ impl CallHandler {
     pub(crate) fn hold_state(
         &self,
         pending: &PendingHold,
-        submitted: Result<SubmitOutcome, SubmitError>,
+        submitted: SubmitReply,
         client: &ClientContext,
-    ) -> Result<State, CallError> {
+    ) -> CallResult<State> {
         match submitted?.into_certain()? {
             Outcome::Granted(granted) => Ok(held_state(&granted, &pending.names, granted.left_ms)),
             Outcome::Queued(queued) => Ok(pending.waiting_state(queued.ahead)),
@@ -221,8 +203,7 @@ impl CallHandler {
                      principal: use a new id";
                 Err(CallError::invalid("id", problem))
             }
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "Hold" }),
+            other => Err(CallError::from_outcome(other, "Hold")),
         }
     }
 
@@ -259,19 +240,15 @@ impl CallHandler {
     /// Ends a hold, even if the cluster has not seen it yet.
     pub(crate) async fn end_hold(
         &self,
-        message: v1::EndHoldRequest,
+        message: EndHoldRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::EndHoldResponse, CallError> {
+    ) -> CallResult<v1::EndHoldResponse> {
         let end = self.validate_end_hold(&message, &client)?;
         end_hold_response(self.node.submit_as(client.principal, end, time.deadline()).await)
     }
 
-    pub(crate) fn validate_end_hold(
-        &self,
-        message: &v1::EndHoldRequest,
-        client: &ClientContext,
-    ) -> Result<Operation, CallError> {
+    pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
         self.check_health()?;
         let request = validate::hold_id(&message.id)?;
         if client.principal.is_none() {
@@ -283,9 +260,7 @@ impl CallHandler {
     }
 }
 
-pub(crate) fn end_hold_response(
-    submitted: Result<SubmitOutcome, SubmitError>,
-) -> Result<v1::EndHoldResponse, CallError> {
+pub(crate) fn end_hold_response(submitted: SubmitReply) -> CallResult<v1::EndHoldResponse> {
     let outcome = match submitted? {
         // Every attempt of `EndHold` reports how the hold ended, even if an earlier attempt ended it.
         SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) => outcome,
@@ -297,8 +272,7 @@ pub(crate) fn end_hold_response(
             let reason = convert::loss_reason(lock.and_then(|lock| lock.reason)).into();
             Ok(v1::EndHoldResponse { released: lock.is_some_and(|lock| lock.released), reason })
         }
-        Outcome::Refused(rejection) => Err(rejection.into()),
-        _ => Err(CallError::UnexpectedOutcome { command: "EndHold" }),
+        other => Err(CallError::from_outcome(other, "EndHold")),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use leasehold_state_machine::{Event, EventKind, GrantOutcome, LeaseId, LogTime, LossReason, RequestId};
 
 use super::registry::{CallRegistry, RegisteredCall};
-use crate::error::CallError;
+use crate::error::CallResult;
 
 /// Identifies a hold by its request id while it is queued, and by its lease once it is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +37,7 @@ pub(super) type HoldSubscription = RegisteredCall<SubscriptionKey, HoldUpdate>;
 
 impl HoldSubscribers {
     /// Subscribes to a hold. Earlier updates are not delivered.
-    pub(super) fn subscribe(self: &Arc<Self>, key: SubscriptionKey) -> Result<HoldSubscription, CallError> {
+    pub(super) fn subscribe(self: &Arc<Self>, key: SubscriptionKey) -> CallResult<HoldSubscription> {
         self.insert(key, |_| Ok(()))
     }
 
@@ -51,10 +51,8 @@ impl HoldSubscribers {
                 table.notify(SubscriptionKey::Request(*request), || HoldUpdate::WaitEnded(*reason));
             }
             EventKind::Lost { lease, reason, note, .. } => {
-                table.notify(SubscriptionKey::Lease(*lease), || HoldUpdate::Lost {
-                    reason: *reason,
-                    note: note.clone(),
-                });
+                let lost = || HoldUpdate::Lost { reason: *reason, note: note.clone() };
+                table.notify(SubscriptionKey::Lease(*lease), lost);
             }
             EventKind::Queued { .. }
             | EventKind::Converted { .. }
@@ -76,6 +74,7 @@ mod tests {
     use leasehold_state_machine::Revision;
 
     use super::*;
+    use crate::error::CallError;
 
     fn wait_ended(counter: u64) -> Event {
         let request = RequestId { client: 1, counter };

@@ -9,9 +9,11 @@ use leasehold_state_machine::{
 use tokio::time::Instant;
 
 use super::by_owner::COMPARE_ATTEMPTS_MAX;
+use super::renewal_batcher::RenewResult;
+use super::submit::SubmitReply;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::{CallError, status};
+use crate::error::{CallError, CallResult, status};
 use crate::{convert, validate};
 
 impl CallHandler {
@@ -21,7 +23,7 @@ impl CallHandler {
         message: v1::RenewRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::RenewResponse, CallError> {
+    ) -> CallResult<v1::RenewResponse> {
         self.check_health()?;
         let leases = validate::renewals(&message.leases)?;
         let is_single = message.leases.len() == 1;
@@ -36,10 +38,8 @@ impl CallHandler {
         } else if all_or_nothing {
             let renew = Operation::Renew(Renew { leases, all_or_nothing });
             let submitted = self.node.submit_as(client.principal, renew, time.deadline()).await;
-            submitted
-                .and_then(SubmitOutcome::into_certain)
-                .map_err(CallError::from)
-                .and_then(|outcome| renewal_results(outcome, count))
+            let outcome = submitted.and_then(SubmitOutcome::into_certain).map_err(CallError::from);
+            outcome.and_then(|outcome| renewal_results(outcome, count))
         } else {
             self.renewal_batcher.renew(client.principal, leases, time.deadline()).await
         };
@@ -97,7 +97,7 @@ impl CallHandler {
         renew: Renew,
         expected_renewal_counts: Vec<u32>,
         deadline: Instant,
-    ) -> Result<SubmitOutcome, SubmitError> {
+    ) -> SubmitReply {
         let has_renewal_counts = self.node.state().level() >= LEVEL_RENEWAL_COUNTS;
         let operation = if has_renewal_counts {
             Operation::RenewSeen(ConditionalRenew { renew, seen: expected_renewal_counts })
@@ -108,12 +108,7 @@ impl CallHandler {
     }
 
     /// Submits exact renewals that are conditional on the renewal counts in the local state.
-    async fn renew_if_unchanged(
-        &self,
-        renew: &Renew,
-        time: CallTiming,
-        client: ClientContext,
-    ) -> Result<SubmitOutcome, SubmitError> {
+    async fn renew_if_unchanged(&self, renew: &Renew, time: CallTiming, client: ClientContext) -> SubmitReply {
         let expected_renewal_counts = {
             let state = self.node.state();
             renew.leases.iter().map(|renewal| state.renewal_count(renewal.lease)).collect()
@@ -122,12 +117,7 @@ impl CallHandler {
     }
 
     /// Renews leases when at least one renewal is exact. Retries if other calls renew the same leases concurrently.
-    async fn renew_with_exact_ttl(
-        &self,
-        renew: &Renew,
-        time: CallTiming,
-        client: ClientContext,
-    ) -> Result<Vec<RenewOutcome>, CallError> {
+    async fn renew_with_exact_ttl(&self, renew: &Renew, time: CallTiming, client: ClientContext) -> RenewResult {
         self.wait_for_own_writes(time).await;
         if let SubmitOutcome::Certain(outcome) = self.renew_if_unchanged(renew, time, client).await? {
             let renewed = renewal_results(outcome, renew.leases.len())?;
@@ -164,7 +154,7 @@ impl CallHandler {
     }
 
     /// Returns whether a lease ended because it was closed.
-    async fn was_closed(&self, lease: LeaseId, time: CallTiming) -> Result<bool, CallError> {
+    async fn was_closed(&self, lease: LeaseId, time: CallTiming) -> CallResult<bool> {
         // The lease may have been closed, so the error must not claim that the call had no effect.
         self.read_barrier(time).await.map_err(|_| SubmitError::OutcomeUnknown)?;
         Ok(self.node.state().lease_end_reason(lease) == Some(LossReason::LeaseClosed))
@@ -176,7 +166,7 @@ impl CallHandler {
         message: v1::CloseLeaseRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::CloseLeaseResponse, CallError> {
+    ) -> CallResult<v1::CloseLeaseResponse> {
         self.check_health()?;
         let lease = validate::lease_id("lease", &message.lease)?;
         let close = Operation::CloseLease(CloseLease { lease });
@@ -191,18 +181,16 @@ impl CallHandler {
             Outcome::Closed(CloseLeaseOutcome { closed, grants_ended }) => {
                 Ok(v1::CloseLeaseResponse { closed, grants_ended })
             }
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "CloseLease" }),
+            other => Err(CallError::from_outcome(other, "CloseLease")),
         }
     }
 }
 
 /// Extracts the results of a command that renews `count` leases.
-pub(super) fn renewal_results(outcome: Outcome, count: usize) -> Result<Vec<RenewOutcome>, CallError> {
+pub(super) fn renewal_results(outcome: Outcome, count: usize) -> RenewResult {
     match outcome {
         Outcome::Renewed(renewed) if renewed.len() == count => Ok(renewed),
-        Outcome::Refused(rejection) => Err(rejection.into()),
-        _ => Err(CallError::UnexpectedOutcome { command: "Renew" }),
+        other => Err(CallError::from_outcome(other, "Renew")),
     }
 }
 

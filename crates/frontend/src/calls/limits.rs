@@ -9,7 +9,7 @@ use super::authorization::WHOLE_CLUSTER;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::metrics::limit_use;
 use crate::{convert, validate};
 
@@ -20,7 +20,7 @@ impl CallHandler {
         message: v1::GetLimitsRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::GetLimitsResponse, CallError> {
+    ) -> CallResult<v1::GetLimitsResponse> {
         let namespace = validate::namespace_or_all(message.namespace)?;
         let scope = namespace.as_deref().unwrap_or(WHOLE_CLUSTER);
         self.prepare_read(message.stale, time, &client, scope).await?;
@@ -33,7 +33,7 @@ impl CallHandler {
         message: v1::SetLimitsRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::SetLimitsResponse, CallError> {
+    ) -> CallResult<v1::SetLimitsResponse> {
         self.check_health()?;
         let namespace = validate::namespace_or_all(message.namespace)?;
         let fixed_limits = self.node.state().cluster_usage();
@@ -45,20 +45,13 @@ impl CallHandler {
             if namespace.is_none() && client.principal.is_none() {
                 self.check_operator(&client)?;
             }
-            match self
-                .node
-                .submit_as(client.principal, Operation::ChangeLimits(change), time.deadline())
-                .await?
-                .into_certain()?
-            {
+            let operation = Operation::ChangeLimits(change);
+            match self.node.submit_as(client.principal, operation, time.deadline()).await?.into_certain()? {
                 Outcome::LimitsChanged(changed) if changed.len() == changes.len() => Ok(changed),
-                Outcome::Refused(rejection) => Err(rejection.into()),
-                _ => Err(CallError::UnexpectedOutcome { command: "ChangeLimits" }),
+                other => Err(CallError::from_outcome(other, "ChangeLimits")),
             }
         };
-        let changed = changed.await;
-        audit.finish(&changed, |_| "done");
-        let changed = changed?;
+        let changed = audit.finish(changed.await, |_| "done")?;
         // The change is committed, so the call must not fail. If the barrier fails, the reported usage may be slightly
         // stale.
         let _best_effort = self.read_barrier(time).await;

@@ -14,7 +14,7 @@ use leasehold_platform::{memory, simulation};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// Interval between memory checks. Up to 100,000 locks may be acquired in that time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -117,7 +117,7 @@ impl MemoryLimit {
     }
 
     /// Returns an error if this node or another one is at its memory limit.
-    pub(crate) fn check(&self) -> Result<(), CallError> {
+    pub(crate) fn check(&self) -> CallResult<()> {
         if self.is_full.load(Ordering::Relaxed) {
             let max = usize::try_from(self.bytes_max >> 20).unwrap_or(usize::MAX);
             return Err(CallError::LimitReached { limit: SETTING_NAME, max });

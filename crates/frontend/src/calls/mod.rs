@@ -50,7 +50,7 @@ use std::time::Duration;
 use leasehold_consensus::Node;
 use leasehold_consensus::clock::Clock;
 use leasehold_platform::random;
-use leasehold_state_machine::{Limits, RequestId, RequestView};
+use leasehold_state_machine::{Attempt, Limits, RequestId, RequestView};
 use rand::Rng;
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +58,7 @@ pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};
 pub(crate) use self::by_owner::{CompareOutcome, NewTtl, UnlockOutcome};
 pub(crate) use self::call_metrics::CallTimer;
 pub(crate) use self::cancel::CancelGuard;
-use self::cancel::CancelQueue;
+use self::cancel::{CancelQueue, Timeouts};
 use self::generated_ids::RequestIdGenerator;
 pub(crate) use self::hold::{PendingHold, end_hold_response};
 pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
@@ -71,7 +71,7 @@ pub(crate) use self::time::CallTiming;
 pub(crate) use self::waits::{WaitEnd, WaitRegistry};
 pub(crate) use self::watch::AuthorizedWatch;
 use crate::auth::PasswordRegistry;
-use crate::error::CallError;
+use crate::error::CallResult;
 use crate::options::FrontendOptions;
 use crate::watch::EventHub;
 
@@ -107,11 +107,11 @@ impl CallHandler {
         hub: Arc<EventHub>,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        let cancel_queue = CancelQueue::start(node.clone(), options.call_default, options.call_max, stop.clone());
+        let timeouts = Timeouts { attempt: options.call_default, total: options.call_max };
+        let cancel_queue = CancelQueue::start(node.clone(), timeouts, stop.clone());
         let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
         let request_ids = RequestIdGenerator::new(node.id(), random::rng().random());
         orphans::spawn_cleanup(node.clone(), request_ids.client_id(), stop.clone());
-        let unread_bytes = AtomicUsize::new(0);
         let passwords = PasswordRegistry::start(node.clone(), &options, stop.clone());
         let memory = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
         let quotas = Quotas::new(&options);
@@ -129,7 +129,7 @@ impl CallHandler {
             passwords,
             quotas,
             started_at: Clock::system().monotonic(),
-            unread_bytes,
+            unread_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -151,16 +151,18 @@ impl CallHandler {
     }
 
     /// Returns an error if the node is not accepting calls.
-    fn check_health(&self) -> Result<(), CallError> {
+    fn check_health(&self) -> CallResult<()> {
         self.health.check()
     }
 
-    /// Rejects new acquires while this node's cluster may not be the authoritative one. A retry of a request that is
-    /// already granted is allowed.
-    fn check_can_grant(&self, request: RequestId) -> Result<(), CallError> {
+    /// Rejects new acquires while this node's cluster may not be the authoritative one, or while memory is low. A retry
+    /// of a request that is already granted is allowed.
+    fn check_can_grant(&self, request: RequestId, attempt: Attempt) -> CallResult<()> {
         match self.health.check_can_grant() {
-            Err(_) if matches!(self.node.state().request(request), RequestView::Granted { .. }) => Ok(()),
-            result => result,
+            Err(_) if matches!(self.node.state().request(request), RequestView::Granted { .. }) => {}
+            result => result?,
         }
+        // A retry may only be fetching the result of an earlier attempt, so it skips the memory check.
+        if attempt <= 1 { self.memory.check() } else { Ok(()) }
     }
 }

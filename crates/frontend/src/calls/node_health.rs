@@ -6,7 +6,7 @@ use leasehold_consensus::{Node, Readiness};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of consecutive polls that must find the node lagging before it rejects calls. This tolerates the brief lag
@@ -62,10 +62,8 @@ impl HealthMonitor {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
-        self.publish(HealthReport {
-            readiness: Readiness::NotReady("stopping".into()),
-            rejection: Some(RejectionCause::Stopping),
-        });
+        let readiness = Readiness::NotReady("stopping".into());
+        self.publish(HealthReport { readiness, rejection: Some(RejectionCause::Stopping) });
         // Dropping the sender ends the tasks that wait for changes.
     }
 
@@ -93,7 +91,7 @@ impl HealthMonitor {
 
 impl NodeHealth {
     /// Returns an error if the node is lagging, closed or shutting down.
-    pub(crate) fn check(&self) -> Result<(), CallError> {
+    pub(crate) fn check(&self) -> CallResult<()> {
         match &self.0.borrow().rejection {
             None => Ok(()),
             Some(RejectionCause::Lagging(reason) | RejectionCause::Closed(reason)) => {
@@ -104,7 +102,7 @@ impl NodeHealth {
     }
 
     /// Returns an error if the node must not grant locks, because its cluster may not be the authoritative one.
-    pub(crate) fn check_can_grant(&self) -> Result<(), CallError> {
+    pub(crate) fn check_can_grant(&self) -> CallResult<()> {
         match &self.0.borrow().readiness {
             Readiness::Restricted(reason) => Err(CallError::NotReady { reason: reason.clone() }),
             _ => Ok(()),

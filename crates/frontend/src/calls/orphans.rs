@@ -25,9 +25,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Spawns a task that cancels orphaned waits until `stop` is canceled.
 pub(super) fn spawn_cleanup(node: Node, own_client_id: u64, stop: CancellationToken) {
-    runtime::spawn(async move {
-        stop.run_until_cancelled(run(node, own_client_id)).await;
-    });
+    runtime::spawn(async move { stop.run_until_cancelled(run(node, own_client_id)).await });
 }
 
 async fn run(node: Node, own_client_id: u64) {

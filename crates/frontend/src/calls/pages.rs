@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// A page ends early once it reaches this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -67,7 +67,7 @@ pub(super) fn invalid_token_error() -> CallError {
 }
 
 /// Returns the last name of the previous page, or `None` if the token is empty.
-pub(super) fn decode_token(token: &str) -> Result<Option<String>, CallError> {
+pub(super) fn decode_token(token: &str) -> CallResult<Option<String>> {
     if token.is_empty() {
         return Ok(None);
     }
@@ -75,10 +75,8 @@ pub(super) fn decode_token(token: &str) -> Result<Option<String>, CallError> {
     if digits.len() % 2 != 0 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(invalid_token_error());
     }
-    let bytes: Option<Vec<u8>> = (0..digits.len())
-        .step_by(2)
-        .map(|i| digits.get(i..i + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok()))
-        .collect();
+    let byte_at = |i: usize| digits.get(i..i + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
+    let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte_at).collect();
     String::from_utf8(bytes.ok_or_else(invalid_token_error)?).map(Some).map_err(|_| invalid_token_error())
 }
 

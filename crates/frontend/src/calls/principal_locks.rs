@@ -7,7 +7,7 @@ use super::pages::{self, Page};
 use super::read::{LOCKS_PER_CHUNK, elapsed_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 impl CallHandler {
@@ -17,7 +17,7 @@ impl CallHandler {
         message: v1::ListPrincipalLocksRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ListPrincipalLocksResponse, CallError> {
+    ) -> CallResult<v1::ListPrincipalLocksResponse> {
         self.check_secret(&client)?;
         let size = validate::page_size(message.page_size)?;
         let after = pages::decode_token(&message.page_token)?.map(|last| last.parse().map(FencingToken));
@@ -34,10 +34,8 @@ impl CallHandler {
             {
                 let state = self.node.state();
                 let grants = chunk.iter().filter_map(|token| state.grant_view(*token));
-                page.fill(
-                    grants.map(|grant| convert::principal_lock(grant, elapsed_ms(&state, clock))),
-                    !rest.is_empty(),
-                );
+                let locks = grants.map(|grant| convert::principal_lock(grant, elapsed_ms(&state, clock)));
+                page.fill(locks, !rest.is_empty());
             }
             remaining = rest;
             tokio::task::consume_budget().await;

@@ -31,11 +31,9 @@ pub(crate) struct Quotas {
 
 impl Quotas {
     pub(super) fn new(options: &FrontendOptions) -> Self {
+        let streams_max = options.connections_max.saturating_mul(STREAMS_PER_CONNECTION);
         Self {
-            streams: FairShares::new(
-                "principal_streams_max",
-                options.connections_max.saturating_mul(STREAMS_PER_CONNECTION),
-            ),
+            streams: FairShares::new("principal_streams_max", streams_max),
             waits: FairShares::new("principal_waits_max", options.waits_max),
             watches: FairShares::new("principal_watches_max", options.watches_max),
             events: WatchThrottles::new(options.watch_events_per_second),

@@ -7,7 +7,7 @@ use parking_lot::RwLockReadGuard;
 use super::pages::{self, Page};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 /// Number of locks to read per acquisition of the state lock, which blocks apply.
@@ -20,7 +20,7 @@ impl CallHandler {
         message: v1::GetRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::GetResponse, CallError> {
+    ) -> CallResult<v1::GetResponse> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
@@ -41,7 +41,7 @@ impl CallHandler {
         message: v1::ListRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ListResponse, CallError> {
+    ) -> CallResult<v1::ListResponse> {
         if message.longest_wait_first {
             return self.list_contended(message, time, client).await;
         }
@@ -63,10 +63,8 @@ impl CallHandler {
             };
             let more = views.len() > chunk_size;
             after = views.iter().take(chunk_size).next_back().map(|view| view.name.clone()).or(after);
-            page.fill(
-                views.into_iter().take(chunk_size).map(|view| convert::lock(view.advanced_by(elapsed), revision)),
-                more,
-            );
+            let views = views.into_iter().take(chunk_size);
+            page.fill(views.map(|view| convert::lock(view.advanced_by(elapsed), revision)), more);
             tokio::task::consume_budget().await;
         }
         let (mut locks, more) = page.into_parts();
@@ -81,7 +79,7 @@ impl CallHandler {
         message: v1::CheckTokenRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::CheckTokenResponse, CallError> {
+    ) -> CallResult<v1::CheckTokenResponse> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let token = validate::token("token", message.token)?;
@@ -98,7 +96,7 @@ impl CallHandler {
         time: CallTiming,
         client: &ClientContext,
         namespace: &str,
-    ) -> Result<Option<LogTime>, CallError> {
+    ) -> CallResult<Option<LogTime>> {
         // If a stale read would be denied, use the barrier: this node may not have applied the client's access grant
         // yet.
         if stale && self.authorized_state(client, namespace).is_ok() {

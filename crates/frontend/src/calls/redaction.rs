@@ -11,8 +11,8 @@ use leasehold_state_machine::{DenialReason, HOLD_ACTOR_SCOPE, LeaseId, RenewOutc
 
 use super::CallHandler;
 use super::authorization::WHOLE_CLUSTER;
+use super::renewal_batcher::RenewResult;
 use crate::auth::ClientContext;
-use crate::error::CallError;
 
 /// Placeholder for the owner and lock name of a step that the client cannot read. Clients print both verbatim.
 const REDACTED: &str = "(hidden)";
@@ -47,12 +47,9 @@ impl CallHandler {
             return;
         }
         for lock in locks {
-            lock.holders
-                .iter_mut()
-                .for_each(|entry| redact_holder_or_waiter(&state, client, &mut entry.lease, &mut entry.actor));
-            lock.waiters
-                .iter_mut()
-                .for_each(|entry| redact_holder_or_waiter(&state, client, &mut entry.lease, &mut entry.actor));
+            let holders = lock.holders.iter_mut().map(|holder| (&mut holder.lease, &mut holder.actor));
+            let waiters = lock.waiters.iter_mut().map(|waiter| (&mut waiter.lease, &mut waiter.actor));
+            holders.chain(waiters).for_each(|(lease, actor)| redact_holder_or_waiter(&state, client, lease, actor));
         }
     }
 
@@ -67,9 +64,9 @@ impl CallHandler {
     pub(super) fn redact_renewal_results(
         &self,
         client: &ClientContext,
-        renewed: Result<Vec<RenewOutcome>, CallError>,
+        renewed: RenewResult,
         count: usize,
-    ) -> Result<Vec<RenewOutcome>, CallError> {
+    ) -> RenewResult {
         const GONE: RenewOutcome = RenewOutcome::Gone { reason: None };
         match renewed {
             Err(error) if error.denial_reason() == Some(&DenialReason::Unnamed) => {

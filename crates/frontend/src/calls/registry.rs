@@ -9,7 +9,7 @@ use leasehold_state_machine::Event;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// Each call waits under a key `K` for one message `T`.
 #[derive(Debug)]
@@ -44,8 +44,8 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
     pub(super) fn insert(
         self: &Arc<Self>,
         key: K,
-        before_insert: impl FnOnce(&mut RegistryTable<K, T>) -> Result<(), CallError>,
-    ) -> Result<RegisteredCall<K, T>, CallError> {
+        before_insert: impl FnOnce(&mut RegistryTable<K, T>) -> CallResult<()>,
+    ) -> CallResult<RegisteredCall<K, T>> {
         let mut table = self.table.lock();
         if table.closed {
             return Err(CallError::Stopping);

@@ -15,10 +15,11 @@ use leasehold_state_machine::{
     ReleaseOutcome, StateMachine,
 };
 
+use super::submit::SubmitReply;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::watch::LossReasons;
 use crate::{convert, validate};
 
@@ -57,16 +58,6 @@ impl ReleaseTargets {
         let tracks_releases = state.level() >= LEVEL_RELEASED_TOKENS;
         Self { tokens, applied_at_submit: state.applied().map_or(0, |entry| entry.index), tracks_releases }
     }
-
-    /// Returns whether the outcome lacks the loss reason of a grant that has ended.
-    fn lacks_reason(submitted: &Result<SubmitOutcome, SubmitError>) -> bool {
-        let Ok(SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome)) = submitted else { return false };
-        match outcome {
-            Outcome::Released(released) => released.iter().any(ended_without_reason),
-            Outcome::ForceReleased(released) => ended_without_reason(released),
-            _ => false,
-        }
-    }
 }
 
 fn ended_without_reason(lock: &ReleaseOutcome) -> bool {
@@ -82,21 +73,23 @@ pub(crate) struct PendingRelease {
 }
 
 impl PendingRelease {
-    /// Returns whether the response must be built with [`CallHandler::release_response_with_reasons`].
-    pub(crate) fn lacks_reason(submitted: &Result<SubmitOutcome, SubmitError>) -> bool {
-        ReleaseTargets::lacks_reason(submitted)
+    /// Returns whether the outcome lacks the loss reason of a grant that has ended. If so, the response must be built
+    /// with [`CallHandler::release_response_with_reasons`].
+    pub(crate) fn lacks_reason(submitted: &SubmitReply) -> bool {
+        let Ok(SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome)) = submitted else { return false };
+        match outcome {
+            Outcome::Released(released) => released.iter().any(ended_without_reason),
+            Outcome::ForceReleased(released) => ended_without_reason(released),
+            _ => false,
+        }
     }
 
-    pub(crate) fn into_response(
-        self,
-        submitted: Result<SubmitOutcome, SubmitError>,
-    ) -> Result<v1::ReleaseResponse, CallError> {
+    pub(crate) fn into_response(self, submitted: SubmitReply) -> CallResult<v1::ReleaseResponse> {
         match resolve_release(submitted?)? {
             Outcome::Released(released) if released.len() == self.targets.tokens.as_slice().len() => {
                 Ok(convert::released(&released, self.has_lock_list))
             }
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "Release" }),
+            other => Err(CallError::from_outcome(other, "Release")),
         }
     }
 }
@@ -128,10 +121,7 @@ fn attribute_to_first_attempt(lock: &mut ReleaseOutcome, reason: LossReason) {
 }
 
 impl CallHandler {
-    pub(crate) fn validate_release(
-        &self,
-        mut message: v1::ReleaseRequest,
-    ) -> Result<(Release, PendingRelease), CallError> {
+    pub(crate) fn validate_release(&self, mut message: v1::ReleaseRequest) -> CallResult<(Release, PendingRelease)> {
         self.check_health()?;
         let has_lock_list = !message.locks.is_empty();
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
@@ -146,10 +136,10 @@ impl CallHandler {
     pub(super) async fn fill_loss_reasons(
         &self,
         targets: &ReleaseTargets,
-        submitted: Result<SubmitOutcome, SubmitError>,
+        submitted: SubmitReply,
         time: CallTiming,
-    ) -> Result<SubmitOutcome, SubmitError> {
-        if !ReleaseTargets::lacks_reason(&submitted) {
+    ) -> SubmitReply {
+        if !PendingRelease::lacks_reason(&submitted) {
             return submitted;
         }
         let mut submitted = submitted?;
@@ -181,8 +171,8 @@ impl CallHandler {
     pub(crate) async fn release_response_with_reasons(
         &self,
         release: PendingRelease,
-        submitted: Result<SubmitOutcome, SubmitError>,
-    ) -> Result<v1::ReleaseResponse, CallError> {
+        submitted: SubmitReply,
+    ) -> CallResult<v1::ReleaseResponse> {
         let submitted =
             self.fill_loss_reasons(&release.targets, submitted, CallTiming::start(None, &self.options)).await;
         release.into_response(submitted)
@@ -194,7 +184,7 @@ impl CallHandler {
         message: v1::ReleaseRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ReleaseResponse, CallError> {
+    ) -> CallResult<v1::ReleaseResponse> {
         let (release, pending) = self.validate_release(message)?;
         let release = Operation::Release(release);
         let mut submitted = self.node.submit_as(client.principal, release, time.deadline()).await;
@@ -209,7 +199,7 @@ impl CallHandler {
         message: v1::ForceReleaseRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ForceReleaseResponse, CallError> {
+    ) -> CallResult<v1::ForceReleaseResponse> {
         self.check_health()?;
         let namespace = validate::namespace(message.namespace)?;
         let limits = self.limits(&namespace);
@@ -219,24 +209,14 @@ impl CallHandler {
         let targets = ReleaseTargets::new(&[HeldLock { name: message.name.clone(), token }], &self.node.state());
         let force = ForceRelease { namespace, name: message.name, token, reason: message.reason };
         let audit = self.begin_audit(client, AuditAction::ForceRelease(force.clone()));
-        let ended = self.submit_force_release(force, &targets, time, client).await;
-        audit.finish(&ended, |ended| if ended.released { "done" } else { "not_held" });
-        ended
-    }
-
-    async fn submit_force_release(
-        &self,
-        force: ForceRelease,
-        targets: &ReleaseTargets,
-        time: CallTiming,
-        client: ClientContext,
-    ) -> Result<v1::ForceReleaseResponse, CallError> {
-        let submitted = self.node.submit_as(client.principal, Operation::ForceRelease(force), time.deadline()).await;
-        let submitted = Box::pin(self.fill_loss_reasons(targets, submitted, time)).await?;
-        match resolve_release(submitted)? {
-            Outcome::ForceReleased(released) => Ok(convert::force_released(released)),
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "ForceRelease" }),
-        }
+        let ended = async {
+            let force = Operation::ForceRelease(force);
+            let submitted = self.node.submit_as(client.principal, force, time.deadline()).await;
+            match resolve_release(Box::pin(self.fill_loss_reasons(&targets, submitted, time)).await?)? {
+                Outcome::ForceReleased(released) => Ok(convert::force_released(released)),
+                other => Err(CallError::from_outcome(other, "ForceRelease")),
+            }
+        };
+        audit.finish(ended.await, |ended| if ended.released { "done" } else { "not_held" })
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::submit::Submit;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// Maximum number of calls that wait for the next batch.
 const QUEUED_MAX: usize = 16_384;
@@ -30,7 +30,7 @@ const BATCH_WAIT_MAX: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone)]
 pub(crate) struct RenewalBatcher(mpsc::Sender<RenewalJob>);
 
-type RenewResult = Result<Vec<RenewOutcome>, CallError>;
+pub(super) type RenewResult = CallResult<Vec<RenewOutcome>>;
 
 #[derive(Debug)]
 struct RenewalJob {
@@ -58,11 +58,8 @@ impl RenewalBatcher {
         let (reply, reply_rx) = oneshot::channel();
         let job = RenewalJob { principal, leases, deadline, reply };
         if self.0.try_send(job).is_err() {
-            return Err(if self.0.is_closed() {
-                CallError::Stopping
-            } else {
-                CallError::Submit(SubmitError::Busy { pending: QUEUED_MAX })
-            });
+            let busy = CallError::Submit(SubmitError::Busy { pending: QUEUED_MAX });
+            return Err(if self.0.is_closed() { CallError::Stopping } else { busy });
         }
         match tokio::time::timeout_at(deadline, reply_rx).await {
             Ok(Ok(reply)) => reply,
@@ -100,13 +97,11 @@ async fn run<S: Submit>(node: S, mut jobs: mpsc::Receiver<RenewalJob>, stop: Can
 /// Takes as many calls as fit in one command, oldest first. Drops calls that have been aborted.
 fn take_batch(waiting: &mut Vec<RenewalJob>) -> Vec<RenewalJob> {
     let mut leases = 0;
-    let job_count = waiting
-        .iter()
-        .take_while(|job| {
-            leases += job.leases.len();
-            leases <= RENEWALS_MAX
-        })
-        .count();
+    let fits = |job: &&RenewalJob| {
+        leases += job.leases.len();
+        leases <= RENEWALS_MAX
+    };
+    let job_count = waiting.iter().take_while(fits).count();
     let mut batch: Vec<RenewalJob> = waiting.drain(..job_count).collect();
     batch.retain(|job| !job.reply.is_closed());
     batch
@@ -132,31 +127,22 @@ async fn send_command<S: Submit>(node: &S, batch: Vec<RenewalJob>) {
     let Some(deadline) = batch.iter().map(|job| job.deadline).max() else { return };
     let leases: Vec<RenewLease> = batch.iter().flat_map(|job| job.leases.iter().copied()).collect();
     let renew = Operation::Renew(Renew { leases, all_or_nothing: false });
-    let result = match node.submit(principal, renew, deadline).await {
-        Ok(Outcome::Renewed(renewed)) => Ok(renewed),
-        Ok(Outcome::Refused(rejection)) => Err(rejection.into()),
-        Ok(_) => Err(CallError::UnexpectedOutcome { command: "Renew" }),
-        Err(error) => Err(error.into()),
+    let error = match node.submit(principal, renew, deadline).await {
+        Ok(Outcome::Renewed(renewed)) => return distribute_results(batch, renewed),
+        Ok(other) => CallError::from_outcome(other, "Renew"),
+        Err(error) => error.into(),
     };
-    match result {
-        Ok(renewed) => distribute_results(batch, renewed),
-        Err(error) => {
-            for job in batch {
-                let _ignored = job.reply.send(Err(error.clone()));
-            }
-        }
+    for job in batch {
+        let _ignored = job.reply.send(Err(error.clone()));
     }
 }
 
 fn distribute_results(batch: Vec<RenewalJob>, renewed: Vec<RenewOutcome>) {
     let mut renewed = renewed.into_iter();
     for job in batch {
-        let job_results: Vec<RenewOutcome> = renewed.by_ref().take(job.leases.len()).collect();
-        let reply = if job_results.len() == job.leases.len() {
-            Ok(job_results)
-        } else {
-            Err(CallError::UnexpectedOutcome { command: "Renew" })
-        };
+        let results: Vec<RenewOutcome> = renewed.by_ref().take(job.leases.len()).collect();
+        let is_complete = results.len() == job.leases.len();
+        let reply = if is_complete { Ok(results) } else { Err(CallError::UnexpectedOutcome { command: "Renew" }) };
         let _ignored = job.reply.send(reply);
     }
 }

@@ -8,7 +8,7 @@ use super::pages::{self, Page};
 use super::read::{applied_index, elapsed_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 /// Number of sessions to read per acquisition of the state lock, which blocks apply. Each session includes its grants.
@@ -23,7 +23,7 @@ impl CallHandler {
         message: v1::OpenSessionRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::OpenSessionResponse, CallError> {
+    ) -> CallResult<v1::OpenSessionResponse> {
         self.check_health()?;
         let namespace = validate::namespace(message.namespace.clone())?;
         let limits = self.limits(&namespace);
@@ -33,8 +33,7 @@ impl CallHandler {
         match self.node.submit_as(client.principal, open, time.deadline()).await?.into_certain()? {
             Outcome::Opened(opened) => Ok(v1::OpenSessionResponse { ttl_ms: opened.left_ms }),
             Outcome::Refused(Rejection::BodyMismatch) => Err(CallError::SessionMismatch { session }),
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "OpenSession" }),
+            other => Err(CallError::from_outcome(other, "OpenSession")),
         }
     }
 
@@ -43,7 +42,7 @@ impl CallHandler {
         message: v1::GetSessionRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::GetSessionResponse, CallError> {
+    ) -> CallResult<v1::GetSessionResponse> {
         let id = validate::session_id("session", &message.session)?;
         // If a stale read would be denied, use the barrier: this node may not have applied the client's access grant
         // yet.
@@ -58,12 +57,8 @@ impl CallHandler {
             }
             (view, state.lease_end_reason(id), applied_index(&state))
         };
-        let reason = if view.is_some() { None } else { end_reason };
-        Ok(v1::GetSessionResponse {
-            session: view.map(convert::session),
-            reason: convert::loss_reason(reason).into(),
-            revision,
-        })
+        let reason = convert::loss_reason(end_reason.filter(|_| view.is_none())).into();
+        Ok(v1::GetSessionResponse { session: view.map(convert::session), reason, revision })
     }
 
     /// Returns a page of the sessions in a namespace.
@@ -72,7 +67,7 @@ impl CallHandler {
         message: v1::ListSessionsRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::ListSessionsResponse, CallError> {
+    ) -> CallResult<v1::ListSessionsResponse> {
         let namespace = validate::namespace(message.namespace)?;
         let size = validate::page_size(message.page_size)?;
         let mut after = decode_page_token(&message.page_token)?;
@@ -101,7 +96,7 @@ impl CallHandler {
 
 /// Returns the session id after which a page starts. If the client may not see that id, the token contains only its
 /// first half. Ids are random, so that half is unique.
-fn decode_page_token(token: &str) -> Result<Option<LeaseId>, CallError> {
+fn decode_page_token(token: &str) -> CallResult<Option<LeaseId>> {
     let Some(mut id) = pages::decode_token(token)? else { return Ok(None) };
     if id.len() == ID_DIGITS / 2 {
         id.extend(std::iter::repeat_n('f', ID_DIGITS / 2));

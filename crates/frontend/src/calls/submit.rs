@@ -4,6 +4,10 @@ use leasehold_consensus::{Node, SubmitError, SubmitOutcome};
 use leasehold_state_machine::{Operation, Outcome, Principal, RenewOutcome};
 use tokio::time::Instant;
 
+pub(crate) type SubmitResult = Result<Outcome, SubmitError>;
+/// The result of [`Node::submit_as`], whose outcome may be ambiguous.
+pub(crate) type SubmitReply = Result<SubmitOutcome, SubmitError>;
+
 pub(crate) trait Submit: Clone + Send + Sync + 'static {
     /// See [`Node::submit_as`]. `principal` is `None` for operations of the node itself and of anonymous clients.
     fn submit(
@@ -11,24 +15,16 @@ pub(crate) trait Submit: Clone + Send + Sync + 'static {
         principal: Option<Principal>,
         operation: Operation,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send;
+    ) -> impl Future<Output = SubmitResult> + Send;
 }
 
 impl Submit for Node {
-    async fn submit(
-        &self,
-        principal: Option<Principal>,
-        operation: Operation,
-        deadline: Instant,
-    ) -> Result<Outcome, SubmitError> {
+    async fn submit(&self, principal: Option<Principal>, operation: Operation, deadline: Instant) -> SubmitResult {
+        let is_settled = |lease: &RenewOutcome| matches!(lease, RenewOutcome::Alive { .. } | RenewOutcome::Gone { .. });
         match self.submit_as(principal, operation, deadline).await? {
             // A lease that has ended is gone regardless of what an earlier attempt did. It must not fail the whole
             // batch.
-            SubmitOutcome::Ambiguous(Outcome::Renewed(leases))
-                if leases
-                    .iter()
-                    .all(|lease| matches!(lease, RenewOutcome::Alive { .. } | RenewOutcome::Gone { .. })) =>
-            {
+            SubmitOutcome::Ambiguous(Outcome::Renewed(leases)) if leases.iter().all(is_settled) => {
                 Ok(Outcome::Renewed(leases))
             }
             submitted => submitted.into_certain(),

@@ -6,7 +6,7 @@ use leasehold_state_machine::{Operation, Outcome, SetValue, SetValueOutcome};
 
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 impl CallHandler {
@@ -16,7 +16,7 @@ impl CallHandler {
         message: v1::SetValueRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<v1::SetValueResponse, CallError> {
+    ) -> CallResult<v1::SetValueResponse> {
         self.check_health()?;
         let namespace = validate::namespace(message.namespace)?;
         let limits = self.limits(&namespace);
@@ -37,8 +37,7 @@ impl CallHandler {
         };
         match outcome {
             Outcome::ValueSet(set) => Ok(convert::value_set(set)),
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "SetValue" }),
+            other => Err(CallError::from_outcome(other, "SetValue")),
         }
     }
 }

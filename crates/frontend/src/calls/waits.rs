@@ -22,7 +22,7 @@ use leasehold_state_machine::{
 };
 
 use super::registry::{CallRegistry, RegisteredCall, RegistryTable};
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// The reason why a wait ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,11 +79,7 @@ pub(super) fn wait_end_from_outcome(ended: EndedOutcome) -> WaitEnd {
 impl WaitRegistry {
     /// Registers a call, superseding any earlier call for the same request. Fails if that call has a later attempt
     /// (M21).
-    pub(crate) fn register(
-        self: &Arc<Self>,
-        request: RequestId,
-        attempt: Attempt,
-    ) -> Result<RegisteredWait, CallError> {
+    pub(crate) fn register(self: &Arc<Self>, request: RequestId, attempt: Attempt) -> CallResult<RegisteredWait> {
         self.insert((request, attempt), |table| {
             match table.attempt_of(request) {
                 Some(by) if by > attempt => return Err(CallError::Superseded { by }),
@@ -101,12 +97,10 @@ impl WaitRegistry {
                 table.record_attempt(*request, *attempt, || Some(WaitEnd::Granted(granted.clone())));
             }
             EventKind::Queued { request, attempt, .. } => table.record_attempt(*request, *attempt, || None),
-            EventKind::WaitEnded { request, attempt, timed_out: true, .. } => {
-                table.record_attempt(*request, *attempt, || Some(WaitEnd::Expired));
-            }
-            EventKind::WaitEnded { request, attempt, reason, timed_out: false, .. } => {
+            EventKind::WaitEnded { request, attempt, reason, timed_out, .. } => {
                 let ended = EndedOutcome { reason: *reason, token: None };
-                table.record_attempt(*request, *attempt, || Some(WaitEnd::Ended(ended)));
+                let end = if *timed_out { WaitEnd::Expired } else { WaitEnd::Ended(ended) };
+                table.record_attempt(*request, *attempt, || Some(end));
             }
             EventKind::Lost { .. }
             | EventKind::Converted { .. }

@@ -12,7 +12,7 @@ use super::read::applied_index;
 use super::redaction::redact_lease_ids;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::quota::SharePermit;
 use crate::validate;
 use crate::watch::{EventHub, WatchFilter, WatchTarget, WatchThrottle, Watcher};
@@ -45,7 +45,7 @@ impl WatchScope {
         state.session(session).map_or(Self::Session, |session| Self::Namespace(session.namespace))
     }
 
-    fn authorize(&self, client: &ClientContext, state: &StateMachine) -> Result<(), CallError> {
+    fn authorize(&self, client: &ClientContext, state: &StateMachine) -> CallResult<()> {
         match self {
             Self::Namespace(namespace) => client.check_role(state, Role::Read, namespace),
             Self::Session => client.check_authenticated(state),
@@ -60,7 +60,7 @@ impl CallHandler {
         message: v1::WatchRequest,
         time: CallTiming,
         client: ClientContext,
-    ) -> Result<AuthorizedWatch, CallError> {
+    ) -> CallResult<AuthorizedWatch> {
         self.check_health()?;
         let (filter, after) = validate::watch(message)?;
         // Subscribe to both before determining the start revision, so that nothing is missed in between.
@@ -95,7 +95,7 @@ impl CallHandler {
     /// Waits until this node has applied a revision that the client may have received from another node. Rejects a
     /// revision beyond the end of the log: it comes from a different log, and would refer to a different entry in this
     /// one.
-    async fn wait_until_applied(&self, after: Revision, time: CallTiming) -> Result<(), CallError> {
+    async fn wait_until_applied(&self, after: Revision, time: CallTiming) -> CallResult<()> {
         if *self.node.applied().borrow() < after.index {
             self.read_barrier(time).await?;
         }
@@ -106,7 +106,7 @@ impl CallHandler {
 
 impl AuthorizedWatch {
     /// Returns the next message. No event is lost if the future is dropped before it resolves.
-    pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CallError> {
+    pub(crate) async fn next(&mut self) -> CallResult<v1::WatchResponse> {
         if let Some(until) = self.paused_until {
             // Yield even if the pause is over, so that a watch that always has events does not starve other tasks.
             tokio::task::yield_now().await;
@@ -134,9 +134,8 @@ impl AuthorizedWatch {
         Ok(message)
     }
 
-    fn reauthorize(&self) -> Result<(), CallError> {
-        self.scope
-            .authorize(&self.client, &self.node.state())
-            .inspect_err(|error| self.client.audit_if_denied(error, "watch"))
+    fn reauthorize(&self) -> CallResult<()> {
+        let state = self.node.state();
+        self.scope.authorize(&self.client, &state).inspect_err(|error| self.client.audit_if_denied(error, "watch"))
     }
 }

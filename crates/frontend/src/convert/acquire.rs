@@ -8,7 +8,7 @@ use leasehold_state_machine::{
 };
 
 use super::lock::holder;
-use super::{WireMode, loss_reason, wire_mode};
+use super::{grant, loss_reason, wire_mode};
 
 fn response(result: AcquireResult) -> v1::AcquireResponse {
     v1::AcquireResponse { result: Some(result) }
@@ -27,12 +27,7 @@ pub(crate) fn granted(granted: GrantOutcome) -> v1::AcquireResponse {
 }
 
 pub(crate) fn grants(grants: &[GrantedLock]) -> Vec<v1::Grant> {
-    grants.iter().cloned().map(grant).collect()
-}
-
-pub(super) fn grant(lock: GrantedLock) -> v1::Grant {
-    let WireMode { mode, permits, limit } = wire_mode(lock.mode);
-    v1::Grant { name: lock.name, mode, token: lock.token.0, permits, limit }
+    grants.iter().map(|lock| grant(lock.name.clone(), lock.mode, lock.token)).collect()
 }
 
 pub(crate) fn held(held: HeldOutcome) -> v1::AcquireResponse {
@@ -106,6 +101,7 @@ pub(crate) fn value_set(set: SetValueOutcome) -> v1::SetValueResponse {
 mod tests {
     use leasehold_state_machine::{LossReason, Mode};
 
+    use super::super::WireMode;
     use super::*;
 
     #[test]

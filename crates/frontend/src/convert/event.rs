@@ -1,108 +1,71 @@
 //! Converts state machine events to watch events.
 
-use leasehold_proto::v1;
-use leasehold_state_machine::{Event, EventKind, LeaseId, LossReason};
+use leasehold_proto::v1::{EventType, WatchEvent};
+use leasehold_state_machine::{Event, EventKind, LossReason, Mode};
 
 use super::{WireMode, loss_reason, revision, wire_mode};
 
 /// Appends one watch event for each lock of `event` whose name passes `name_filter`.
 ///
 /// Session events have no lock name. Leases other than sessions appear only in the events of their grants.
-pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> bool, out: &mut Vec<v1::WatchEvent>) {
-    let base = |kind: v1::EventType| v1::WatchEvent {
+pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> bool, out: &mut Vec<WatchEvent>) {
+    let base = |kind: EventType, name: &str, owner: &str| WatchEvent {
         revision: Some(revision(event.revision)),
         at_ms: event.at.0,
         namespace: event.namespace.to_string(),
         r#type: kind.into(),
+        name: name.to_owned(),
+        lease: event.kind.lease().map(|lease| lease.to_string()).unwrap_or_default(),
+        owner: owner.to_owned(),
         ..Default::default()
     };
-    let lease_text = |lease: &Option<LeaseId>| lease.map(|lease| lease.to_string()).unwrap_or_default();
+    let wire_reason = |reason: &LossReason| loss_reason(Some(*reason)).into();
     match &event.kind {
         EventKind::Granted { granted, owner, .. } => {
-            out.extend(granted.grants.iter().filter(|lock| name_filter(&lock.name)).map(|lock| v1::WatchEvent {
-                name: lock.name.clone(),
-                token: lock.token.0,
-                lease: granted.lease.to_string(),
-                owner: owner.to_string(),
-                ..base(v1::EventType::Granted).with_mode(wire_mode(lock.mode))
-            }));
+            for lock in granted.grants.iter().filter(|lock| name_filter(&lock.name)) {
+                let base = with_mode(base(EventType::Granted, &lock.name, owner), lock.mode);
+                out.push(WatchEvent { token: lock.token.0, ..base });
+            }
         }
-        EventKind::Queued { locks, owner, lease, .. } => {
-            out.extend(locks.iter().filter(|lock| name_filter(&lock.name)).map(|lock| v1::WatchEvent {
-                name: lock.name.clone(),
-                lease: lease_text(lease),
-                owner: owner.to_string(),
-                ..base(v1::EventType::Queued).with_mode(wire_mode(lock.mode))
-            }));
+        EventKind::Queued { locks, owner, .. } => {
+            let locks = locks.iter().filter(|lock| name_filter(&lock.name));
+            out.extend(locks.map(|lock| with_mode(base(EventType::Queued, &lock.name, owner), lock.mode)));
         }
-        EventKind::WaitEnded { reason, names, owner, lease, .. } => {
-            out.extend(names.iter().filter(|name| name_filter(name)).map(|name| v1::WatchEvent {
-                name: name.clone(),
-                lease: lease_text(lease),
-                owner: owner.to_string(),
-                reason: loss_reason(Some(*reason)).into(),
-                ..base(v1::EventType::WaitEnded)
-            }));
+        EventKind::WaitEnded { reason, names, owner, .. } => {
+            for name in names.iter().filter(|name| name_filter(name)) {
+                out.push(WatchEvent { reason: wire_reason(reason), ..base(EventType::WaitEnded, name, owner) });
+            }
         }
-        EventKind::Lost { name, token, mode, lease, owner, reason, note } if name_filter(name) => {
-            out.push(v1::WatchEvent {
-                name: name.clone(),
-                token: token.0,
-                lease: lease.to_string(),
-                owner: owner.to_string(),
-                reason: loss_reason(Some(*reason)).into(),
-                note: note.clone(),
-                ..base(loss_type(*reason)).with_mode(wire_mode(*mode))
-            })
+        EventKind::Lost { name, token, mode, owner, reason, note, .. } if name_filter(name) => {
+            let base = with_mode(base(loss_type(*reason), name, owner), *mode);
+            out.push(WatchEvent { token: token.0, reason: wire_reason(reason), note: note.clone(), ..base });
         }
-        EventKind::Converted { name, replaced, token, mode, lease, owner } if name_filter(name) => {
-            out.push(v1::WatchEvent {
-                name: name.clone(),
-                token: token.0,
-                replaced: replaced.0,
-                lease: lease.to_string(),
-                owner: owner.to_string(),
-                ..base(v1::EventType::Converted).with_mode(wire_mode(*mode))
-            })
+        EventKind::Converted { name, replaced, token, mode, owner, .. } if name_filter(name) => {
+            let base = with_mode(base(EventType::Converted, name, owner), *mode);
+            out.push(WatchEvent { token: token.0, replaced: replaced.0, ..base });
         }
-        EventKind::ValueSet { name, token, lease, version, value } if name_filter(name) => out.push(v1::WatchEvent {
-            name: name.clone(),
-            token: token.0,
-            lease: lease.to_string(),
-            version: *version,
-            value: value.to_vec(),
-            ..base(v1::EventType::ValueSet)
-        }),
-        EventKind::SessionOpened { lease, owner } => out.push(v1::WatchEvent {
-            lease: lease.to_string(),
-            owner: owner.to_string(),
-            ..base(v1::EventType::SessionOpened)
-        }),
-        EventKind::SessionEnded { lease, owner, reason } => out.push(v1::WatchEvent {
-            lease: lease.to_string(),
-            owner: owner.to_string(),
-            reason: loss_reason(Some(*reason)).into(),
-            ..base(v1::EventType::SessionLost)
-        }),
+        EventKind::ValueSet { name, token, version, value, .. } if name_filter(name) => {
+            let base = base(EventType::ValueSet, name, "");
+            out.push(WatchEvent { token: token.0, version: *version, value: value.to_vec(), ..base });
+        }
+        EventKind::SessionOpened { owner, .. } => out.push(base(EventType::SessionOpened, "", owner)),
+        EventKind::SessionEnded { owner, reason, .. } => {
+            out.push(WatchEvent { reason: wire_reason(reason), ..base(EventType::SessionLost, "", owner) });
+        }
         EventKind::Lost { .. } | EventKind::Converted { .. } | EventKind::ValueSet { .. } => {}
     }
 }
 
-fn loss_type(reason: LossReason) -> v1::EventType {
+fn loss_type(reason: LossReason) -> EventType {
     match reason {
-        LossReason::Released => v1::EventType::Released,
-        LossReason::Expired => v1::EventType::Expired,
-        LossReason::Forced => v1::EventType::ForceReleased,
-        LossReason::Cancelled | LossReason::LeaseClosed | LossReason::Converted => v1::EventType::Lost,
+        LossReason::Released => EventType::Released,
+        LossReason::Expired => EventType::Expired,
+        LossReason::Forced => EventType::ForceReleased,
+        LossReason::Cancelled | LossReason::LeaseClosed | LossReason::Converted => EventType::Lost,
     }
 }
 
-trait WithMode {
-    fn with_mode(self, mode: WireMode) -> Self;
-}
-
-impl WithMode for v1::WatchEvent {
-    fn with_mode(self, WireMode { mode, permits, limit }: WireMode) -> Self {
-        Self { mode, permits, limit, ..self }
-    }
+fn with_mode(event: WatchEvent, mode: Mode) -> WatchEvent {
+    let WireMode { mode, permits, limit } = wire_mode(mode);
+    WatchEvent { mode, permits, limit, ..event }
 }

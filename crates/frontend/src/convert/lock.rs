@@ -36,10 +36,6 @@ pub(crate) fn free_lock(namespace: String, name: String) -> LockView {
 }
 
 pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
-    let (last_lost, last_lost_token) = match &view.last_lost {
-        Some(lost) => (loss_reason(Some(lost.reason)), lost.token.0),
-        None => (v1::LossReason::Unspecified, 0),
-    };
     v1::LockInfo {
         namespace: view.namespace,
         name: view.name,
@@ -47,8 +43,8 @@ pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
         holders: convert_truncated(view.holders, holder),
         waiters: convert_truncated(view.waiters, waiter),
         waiter_count: saturating_u32(view.waiter_count),
-        last_lost: last_lost.into(),
-        last_lost_token,
+        last_lost: loss_reason(view.last_lost.as_ref().map(|lost| lost.reason)).into(),
+        last_lost_token: view.last_lost.as_ref().map_or(0, |lost| lost.token.0),
         revision,
         delay_left_ms: view.delay_left_ms,
         loss: view.last_lost.map(loss),

@@ -10,7 +10,7 @@ mod lock;
 mod session;
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{LossReason, LossView, Mode, Revision};
+use leasehold_state_machine::{FencingToken, LossReason, LossView, Mode, Revision};
 
 pub(crate) use self::access::access_entry;
 pub(crate) use self::acquire::{
@@ -38,6 +38,11 @@ fn wire_mode(mode: Mode) -> WireMode {
         Mode::Shared => plain(v1::Mode::Shared),
         Mode::Permits { permits, limit } => WireMode { mode: v1::Mode::Permits.into(), permits, limit },
     }
+}
+
+fn grant(name: String, mode: Mode, token: FencingToken) -> v1::Grant {
+    let WireMode { mode, permits, limit } = wire_mode(mode);
+    v1::Grant { name, mode, token: token.0, permits, limit }
 }
 
 pub(crate) fn loss_reason(reason: Option<LossReason>) -> v1::LossReason {

@@ -6,7 +6,9 @@ pub(crate) mod status;
 use std::time::Duration;
 
 use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
-use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Rejection, Revision};
+use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Outcome, Rejection, Revision};
+
+pub(crate) type CallResult<T> = Result<T, CallError>;
 
 /// The reason why a call failed. The `status` module maps each variant to its wire representation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -240,6 +242,11 @@ impl From<Rejection> for CallError {
 impl CallError {
     pub(crate) fn invalid(field: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Invalid { field: field.into(), problem: problem.into() }
+    }
+
+    /// Returns the error for an outcome that is not the success of `command`.
+    pub(crate) fn from_outcome(outcome: Outcome, command: &'static str) -> Self {
+        if let Outcome::Refused(rejection) = outcome { rejection.into() } else { Self::UnexpectedOutcome { command } }
     }
 
     /// Adds the lock name to a denial, for the audit log.

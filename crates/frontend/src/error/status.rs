@@ -22,18 +22,16 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
         CallError::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
         CallError::Rejected(rejection) => rejection_parts(rejection),
         CallError::Denied(denial) => denial_parts(&denial.reason),
-        CallError::Submit(error) | CallError::RaiseLevel(RaiseLevelError::Submit(error)) => submit_error_parts(error),
-        CallError::Read(error) | CallError::RaiseLevel(RaiseLevelError::Read(error)) => read_error_parts(error),
-        CallError::RaiseLevel(RaiseLevelError::Rejected(rejection)) => rejection_parts(rejection),
-        CallError::RaiseLevel(RaiseLevelError::Unreachable { .. }) => {
-            (Code::FailedPrecondition, "MEMBER_SILENT", no_field())
-        }
-        CallError::RaiseLevel(RaiseLevelError::Unsupported { .. }) => {
-            (Code::FailedPrecondition, "LEVEL_UNSUPPORTED", "level".into())
-        }
-        CallError::RaiseLevel(RaiseLevelError::Downgrade { .. }) => {
-            (Code::FailedPrecondition, "LEVEL_LOWER", "level".into())
-        }
+        CallError::Submit(error) => submit_error_parts(error),
+        CallError::Read(error) => read_error_parts(error),
+        CallError::RaiseLevel(error) => match error {
+            RaiseLevelError::Submit(error) => submit_error_parts(error),
+            RaiseLevelError::Read(error) => read_error_parts(error),
+            RaiseLevelError::Rejected(rejection) => rejection_parts(rejection),
+            RaiseLevelError::Unreachable { .. } => (Code::FailedPrecondition, "MEMBER_SILENT", no_field()),
+            RaiseLevelError::Unsupported { .. } => (Code::FailedPrecondition, "LEVEL_UNSUPPORTED", "level".into()),
+            RaiseLevelError::Downgrade { .. } => (Code::FailedPrecondition, "LEVEL_LOWER", "level".into()),
+        },
         CallError::TransferLeader(error) => transfer_error_parts(error),
         CallError::NodeNotRemoved(_) => (Code::FailedPrecondition, "NOT_REMOVED", no_field()),
         CallError::UnknownPrincipal(_) => (Code::NotFound, "NO_CALLER", "name".into()),

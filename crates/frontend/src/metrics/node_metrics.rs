@@ -51,15 +51,15 @@ pub(crate) fn render_access() -> String {
     let mut output = MetricsText::default();
     let (anonymous, help) = (ANONYMOUS_CALLS.counts().collect::<Vec<_>>(), "Calls without a token or password, by API");
     output.counter_by_api("leasehold_anonymous_calls_total", help, anonymous.clone());
-    output.counter_by_api(
-        "leasehold_unnamed_calls_total",
-        "Legacy alias for leasehold_anonymous_calls_total",
-        anonymous,
-    );
+    let help = "Legacy alias for leasehold_anonymous_calls_total";
+    output.counter_by_api("leasehold_unnamed_calls_total", help, anonymous);
     let help = "Calls rejected for insufficient permissions, by API";
     output.counter_by_api("leasehold_denied_total", help, DENIED_CALLS.counts());
     output.0
 }
+
+/// The label of a histogram series, which may be empty, and its samples.
+type Series<'a> = (String, &'a HistogramSnapshot);
 
 /// Builds output in the Prometheus text format.
 #[derive(Default)]
@@ -82,11 +82,8 @@ impl MetricsText {
         let labels = format!("{{version=\"{version}\",level=\"{}\",build=\"{build}\"}}", node.level);
         self.write_sample("leasehold_build_info", &labels, 1);
         self.gauge("leasehold_format_level", "The cluster's current format level", node.level);
-        self.gauge(
-            "leasehold_format_level_supported",
-            "The highest format level that this node supports",
-            node.level_max,
-        );
+        let help = "The highest format level that this node supports";
+        self.gauge("leasehold_format_level_supported", help, node.level_max);
         self.write_log(node);
         self.write_peer_links(node);
         self.write_state(node);
@@ -115,11 +112,8 @@ impl MetricsText {
 
     fn write_peer_links(&mut self, node: &NodeMetrics) {
         let round_trip = "leasehold_peer_round_trip_seconds";
-        self.write_header(
-            round_trip,
-            "gauge",
-            "Median round-trip time of the last five probes, for each reachable peer",
-        );
+        let help = "Median round-trip time of the last five probes, for each reachable peer";
+        self.write_header(round_trip, "gauge", help);
         for (peer, time) in &node.measurements.round_trips {
             self.write_sample(round_trip, &format!("{{peer=\"{peer}\"}}"), time.as_secs_f64());
         }
@@ -185,12 +179,7 @@ impl MetricsText {
     }
 
     /// Writes a histogram with one series per label.
-    fn histogram<'a>(
-        &mut self,
-        name: &str,
-        help: &str,
-        series: impl IntoIterator<Item = (String, &'a HistogramSnapshot)>,
-    ) {
+    fn histogram<'a>(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = Series<'a>>) {
         self.write_header(name, "histogram", help);
         for (label, snapshot) in series {
             let (comma, braces) = if label.is_empty() { ("", String::new()) } else { (",", format!("{{{label}}}")) };

@@ -174,14 +174,17 @@ impl DaprOptionsError {
     }
 }
 
+fn check_length(text: &str, bytes_max: usize) -> Result<(), String> {
+    match text.len() {
+        0 => Err("must not be empty".into()),
+        length if length > bytes_max => Err(format!("must be at most {bytes_max} bytes long, not {length}")),
+        _ => Ok(()),
+    }
+}
+
 /// Validates a part of a lock name: a store name, app id or key prefix.
 pub(crate) fn check_name_part(text: &str) -> Result<(), String> {
-    if text.is_empty() {
-        return Err("must not be empty".into());
-    }
-    if text.len() > NAME_PART_BYTES_MAX {
-        return Err(format!("must be at most {NAME_PART_BYTES_MAX} bytes long, not {}", text.len()));
-    }
+    check_length(text, NAME_PART_BYTES_MAX)?;
     if text.chars().any(char::is_control) {
         return Err("must not contain control characters".into());
     }
@@ -215,13 +218,7 @@ impl DaprOptions {
         for (i, token) in self.tokens.iter().enumerate() {
             let reject = |problem: String| Err(DaprOptionsError::new(format!("dapr.tokens[{i}].token"), problem));
             check_app_id(&format!("dapr.tokens[{i}]"), token.app_id.as_ref())?;
-            match token.token.len() {
-                0 => return reject("must not be empty".into()),
-                long if long > TOKEN_BYTES_MAX => {
-                    return reject(format!("must be at most {TOKEN_BYTES_MAX} bytes long, not {long}"));
-                }
-                _ => {}
-            }
+            check_length(&token.token, TOKEN_BYTES_MAX).or_else(reject)?;
             if !token.token.bytes().all(|byte| byte.is_ascii_graphic()) {
                 return reject("must contain only visible ASCII characters, because it is sent in a header".into());
             }
@@ -241,9 +238,7 @@ impl DaprOptions {
 
     fn check_store(&self, field: &str, store: &DaprStore) -> Result<(), DaprOptionsError> {
         let reject = |name: &str, problem: String| Err(DaprOptionsError::new(format!("{field}.{name}"), problem));
-        if let Err(problem) = check_name_part(&store.name) {
-            return reject("name", problem);
-        }
+        check_name_part(&store.name).or_else(|problem| reject("name", problem))?;
         let namespace = &store.namespace;
         if namespace.is_empty() || namespace.len() > NAMESPACE_BYTES_MAX || namespace.chars().any(char::is_control) {
             let problem = format!("must be 1 to {NAMESPACE_BYTES_MAX} bytes long, without control characters");
@@ -255,26 +250,17 @@ impl DaprOptions {
                 // part in the name.
                 return reject("key-prefix", "must not be empty: omit it, or use \"appid\"".into());
             }
-            if let Err(problem) = check_name_part(text) {
-                return reject("key-prefix", problem);
-            }
+            check_name_part(text).or_else(|problem| reject("key-prefix", problem))?;
         }
         check_app_id(field, store.app_id.as_ref())?;
-        let has_app_id = match store.app_id_from {
-            AppIdSource::Header => true,
-            AppIdSource::Fixed => store.app_id.is_some(),
-            AppIdSource::Token => store.app_id.is_some() || self.tokens.iter().any(|token| token.app_id.is_some()),
-            AppIdSource::Listener => {
-                store.app_id.is_some() || self.listeners.iter().any(|listener| listener.app_id.is_some())
-            }
-        };
-        if has_app_id || store.key_prefix != KeyPrefix::AppId {
+        if store.app_id.is_some() || store.key_prefix != KeyPrefix::AppId {
             return Ok(());
         }
         match store.app_id_from {
-            AppIdSource::Fixed | AppIdSource::Header => {
-                reject("app-id", "required when app-id-from is \"fixed\"".into())
-            }
+            AppIdSource::Header => Ok(()),
+            AppIdSource::Token if self.tokens.iter().any(|token| token.app_id.is_some()) => Ok(()),
+            AppIdSource::Listener if self.listeners.iter().any(|listener| listener.app_id.is_some()) => Ok(()),
+            AppIdSource::Fixed => reject("app-id", "required when app-id-from is \"fixed\"".into()),
             from => {
                 let problem = format!("set to \"{from}\", but no {from} has an app-id, so every call would fail");
                 reject("app-id-from", problem)

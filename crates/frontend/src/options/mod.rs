@@ -133,10 +133,8 @@ impl FrontendOptions {
             return reject("call-default", format!("{:?} is not between 1 ms and call-max", self.call_default));
         }
         if self.watch_progress < WATCH_PROGRESS_MIN {
-            return reject(
-                "watch-progress",
-                format!("{:?} is below the minimum of {WATCH_PROGRESS_MIN:?}", self.watch_progress),
-            );
+            let problem = format!("{:?} is below the minimum of {WATCH_PROGRESS_MIN:?}", self.watch_progress);
+            return reject("watch-progress", problem);
         }
         for (field, value) in [
             ("stream-operations-max", self.stream_operations_max),

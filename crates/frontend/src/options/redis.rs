@@ -98,16 +98,16 @@ impl Default for RedisOptions {
 impl RedisOptions {
     /// Returns an error for the first invalid option.
     pub fn validate(&self) -> Result<(), FrontendOptionsError> {
-        check_namespace("redis.namespace", &self.namespace)?;
+        check_text("redis.namespace", &self.namespace, NAMESPACE_BYTES_MAX)?;
         if self.passwords.len() > PASSWORDS_MAX {
             let problem = format!("must have at most {PASSWORDS_MAX} entries, not {}", self.passwords.len());
             return invalid_option("redis.passwords", problem);
         }
         for (i, password) in self.passwords.iter().enumerate() {
             password.validate()?;
-            let is_duplicate =
-                |other: &&RedisPassword| other.user() == password.user() && other.password == password.password;
-            if self.passwords.iter().take(i).find(is_duplicate).is_some() {
+            let is_same =
+                |other: &RedisPassword| other.user() == password.user() && other.password == password.password;
+            if self.passwords.iter().take(i).any(is_same) {
                 let problem = format!("the same password is listed twice for user {:?}", password.user());
                 return invalid_option("redis.passwords", problem);
             }
@@ -151,12 +151,9 @@ impl RedisPassword {
         if let Some(user) = &self.user {
             check_text("redis.passwords.user", user, USER_BYTES_MAX)?;
         }
-        self.namespace.as_deref().map_or(Ok(()), |name| check_namespace("redis.passwords.namespace", name))
+        let check_namespace = |name| check_text("redis.passwords.namespace", name, NAMESPACE_BYTES_MAX);
+        self.namespace.as_deref().map_or(Ok(()), check_namespace)
     }
-}
-
-fn check_namespace(field: &'static str, value: &str) -> Result<(), FrontendOptionsError> {
-    check_text(field, value, NAMESPACE_BYTES_MAX)
 }
 
 fn check_text(field: &'static str, value: &str, bytes_max: usize) -> Result<(), FrontendOptionsError> {

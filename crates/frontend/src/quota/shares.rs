@@ -11,7 +11,7 @@ use leasehold_state_machine::TokenHash;
 use parking_lot::Mutex;
 
 use crate::auth::QuotaClass;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// Tracks the usage of one limit per token.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl FairShares {
     }
 
     /// Acquires one unit. Fails if the principal has used up its share.
-    pub(crate) fn try_acquire(&self, quota_class: QuotaClass) -> Result<SharePermit, CallError> {
+    pub(crate) fn try_acquire(&self, quota_class: QuotaClass) -> CallResult<SharePermit> {
         let QuotaClass::Token(token) = quota_class else { return Ok(SharePermit(None)) };
         let mut usage = self.usage.lock();
         let used = usage.by_token.get(&token).copied().unwrap_or(0);

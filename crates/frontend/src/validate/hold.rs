@@ -9,12 +9,12 @@ use sha2::{Digest, Sha256};
 use super::acquire::locks;
 use super::id_ranges;
 use super::{rules, ttl_or_default};
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 const ID_DIGITS: usize = 32;
 
 /// Derives the request id of a hold by hashing its id, so that the request id does not reveal the client's secret.
-pub(crate) fn hold_id(id: &str) -> Result<RequestId, CallError> {
+pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
     let mut digits = [0; ID_DIGITS];
     let mut count = 0;
     // Accept common UUID notations, such as `{6F9619FF-8B86-D011-B42D-00CF4FC964FF}`.
@@ -41,7 +41,7 @@ pub(crate) fn hold(
     namespace: &str,
     address: Option<SocketAddr>,
     limits: &Limits,
-) -> Result<Hold, CallError> {
+) -> CallResult<Hold> {
     let request = hold_id(&message.id)?;
     let ttl_ms = ttl_or_default(message.ttl_ms);
     let owner = match (message.owner, address) {

@@ -1,25 +1,21 @@
 //! Validates lease and session requests.
 
-use leasehold_proto::v1;
+use leasehold_proto::v1::{self, OpenSessionRequest};
 use leasehold_state_machine::{FencingToken, Limits, OpenSession, RENEWALS_MAX, RenewLease};
 
 use super::{lease_id, rules, session_id, ttl_or_default};
-use crate::error::CallError;
+use crate::error::CallResult;
 
-pub(crate) fn open_session(
-    message: v1::OpenSessionRequest,
-    namespace: String,
-    limits: &Limits,
-) -> Result<OpenSession, CallError> {
+pub(crate) fn open_session(message: OpenSessionRequest, namespace: String, limits: &Limits) -> CallResult<OpenSession> {
     let session = session_id("session", &message.session)?;
-    let v1::OpenSessionRequest { owner, metadata, ttl_ms, .. } = message;
+    let OpenSessionRequest { owner, metadata, ttl_ms, .. } = message;
     let open = OpenSession { session, namespace, ttl_ms: ttl_or_default(ttl_ms), owner, metadata };
     rules::open_session(&open, limits)?;
     Ok(open)
 }
 
 /// Validates the leases of a renewal request, preserving their order.
-pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, CallError> {
+pub(crate) fn renewals(leases: &[v1::RenewLease]) -> CallResult<Vec<RenewLease>> {
     // Check the count before doing any per-item work.
     rules::count("leases", leases.len(), RENEWALS_MAX)?;
     let to_renewal = |(i, renewal): (usize, &v1::RenewLease)| {
@@ -29,7 +25,7 @@ pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, Cal
             exact: (renewal.exact_for_token != 0).then_some(FencingToken(renewal.exact_for_token)),
         })
     };
-    let leases: Vec<_> = leases.iter().enumerate().map(to_renewal).collect::<Result<_, CallError>>()?;
+    let leases: Vec<_> = leases.iter().enumerate().map(to_renewal).collect::<CallResult<_>>()?;
     rules::renewals(&leases)?;
     Ok(leases)
 }

@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{ClusterUsage, Limit, LimitChange, LimitRange, Limits};
 
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// Validates the changes of a request. `namespace` is `None` for cluster-wide changes. `fixed` lists the limits that
 /// cannot be changed.
@@ -11,7 +11,7 @@ pub(crate) fn limit_changes(
     changes: &[v1::LimitChange],
     namespace: Option<&str>,
     fixed: &[ClusterUsage],
-) -> Result<Vec<LimitChange>, CallError> {
+) -> CallResult<Vec<LimitChange>> {
     if changes.is_empty() {
         return Err(CallError::invalid("changes", "must name at least one limit"));
     }
@@ -30,7 +30,7 @@ pub(crate) fn limit_changes(
     Ok(validated)
 }
 
-fn limit_by_name(name: &str, fixed: &[ClusterUsage]) -> Result<Limit, CallError> {
+fn limit_by_name(name: &str, fixed: &[ClusterUsage]) -> CallResult<Limit> {
     if let Some(limit) = Limit::ALL.into_iter().find(|limit| limit.name() == name) {
         return Ok(limit);
     }
@@ -41,7 +41,7 @@ fn limit_by_name(name: &str, fixed: &[ClusterUsage]) -> Result<Limit, CallError>
     Err(CallError::invalid("changes", format!("{name:?} is not a known limit; the limits are {known}")))
 }
 
-fn check_range(limit: Limit, value: u64) -> Result<(), CallError> {
+fn check_range(limit: Limit, value: u64) -> CallResult<()> {
     let LimitRange { lowest, reason_if_below, highest, reason_if_above } = limit.range();
     let problem = if lowest == highest && value != lowest {
         let reason = if value < lowest { reason_if_below } else { reason_if_above };

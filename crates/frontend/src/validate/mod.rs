@@ -23,7 +23,7 @@ pub(crate) use self::hold::{hold, hold_id};
 pub(crate) use self::lease::{open_session, renewals};
 pub(crate) use self::limits::limit_changes;
 pub(crate) use self::rules::{force_release_reason as reason, value};
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::watch::{WatchFilter, WatchTarget};
 
 const DEFAULT_NAMESPACE: &str = "default";
@@ -37,7 +37,7 @@ fn ttl_or_default(ttl_ms: u64) -> u64 {
 }
 
 /// Validates a namespace. An empty string selects the default namespace.
-pub(crate) fn namespace(value: String) -> Result<String, CallError> {
+pub(crate) fn namespace(value: String) -> CallResult<String> {
     if value.is_empty() {
         return Ok(DEFAULT_NAMESPACE.to_owned());
     }
@@ -46,13 +46,13 @@ pub(crate) fn namespace(value: String) -> Result<String, CallError> {
 }
 
 /// Validates the namespace of a request about limits. Returns `None`, meaning all namespaces, for an empty string.
-pub(crate) fn namespace_or_all(value: String) -> Result<Option<String>, CallError> {
+pub(crate) fn namespace_or_all(value: String) -> CallResult<Option<String>> {
     if value.is_empty() { Ok(None) } else { namespace(value).map(Some) }
 }
 
 /// Validates the name of a lock that may already be held. The current length limit applies only to acquires, because it
 /// may have been lowered since the lock was acquired.
-pub(crate) fn lock_name(field: impl Display, value: &str) -> Result<(), CallError> {
+pub(crate) fn lock_name(field: impl Display, value: &str) -> CallResult<()> {
     Ok(rules::text(field, value, highest_limit_value(Limit::NameBytesMax) as usize)?)
 }
 
@@ -62,16 +62,16 @@ pub(crate) fn highest_limit_value(limit: Limit) -> u32 {
 }
 
 /// Validates the prefix of a list or watch request. An empty prefix matches all locks.
-pub(crate) fn prefix(value: &str) -> Result<(), CallError> {
+pub(crate) fn prefix(value: &str) -> CallResult<()> {
     if value.is_empty() { Ok(()) } else { lock_name("prefix", value) }
 }
 
-pub(crate) fn page_size(value: u32) -> Result<usize, CallError> {
+pub(crate) fn page_size(value: u32) -> CallResult<usize> {
     list_length("page_size", value)
 }
 
 /// Validates the number of items requested in `field`. 0 selects the default.
-pub(crate) fn list_length(field: &str, value: u32) -> Result<usize, CallError> {
+pub(crate) fn list_length(field: &str, value: u32) -> CallResult<usize> {
     match value as usize {
         0 => Ok(PAGE_SIZE_DEFAULT),
         size if size <= PAGE_SIZE_MAX => Ok(size),
@@ -79,11 +79,11 @@ pub(crate) fn list_length(field: &str, value: u32) -> Result<usize, CallError> {
     }
 }
 
-pub(crate) fn lease_id(field: &str, value: &str) -> Result<LeaseId, CallError> {
+pub(crate) fn lease_id(field: &str, value: &str) -> CallResult<LeaseId> {
     value.parse::<LeaseId>().map_err(|error| CallError::invalid(field, error.to_string()))
 }
 
-pub(crate) fn session_id(field: &str, value: &str) -> Result<LeaseId, CallError> {
+pub(crate) fn session_id(field: &str, value: &str) -> CallResult<LeaseId> {
     match value.parse::<LeaseId>() {
         Ok(id) if id.is_session() => Ok(id),
         Ok(_) => {
@@ -98,7 +98,7 @@ pub(crate) fn session_id(field: &str, value: &str) -> Result<LeaseId, CallError>
 }
 
 /// Validates a fencing token.
-pub(crate) fn token(field: &str, value: u64) -> Result<FencingToken, CallError> {
+pub(crate) fn token(field: &str, value: u64) -> CallResult<FencingToken> {
     if value == 0 {
         return Err(CallError::invalid(field, "must not be 0: token 0 is never issued"));
     }
@@ -106,7 +106,7 @@ pub(crate) fn token(field: &str, value: u64) -> Result<FencingToken, CallError> 
 }
 
 /// Validates a client-supplied request id, and remaps it if it is in a reserved range.
-pub(crate) fn request_id(value: v1::RequestId) -> Result<RequestId, CallError> {
+pub(crate) fn request_id(value: v1::RequestId) -> CallResult<RequestId> {
     let id = RequestId { client: id_ranges::remap_if_reserved(value.client), counter: value.counter };
     rules::request_id(id)?;
     Ok(id)
@@ -118,7 +118,7 @@ pub(crate) fn attempt(value: u32) -> Attempt {
 }
 
 /// Validates the locks of a release request: either one in `name` and `token`, or a list in `locks`.
-pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, CallError> {
+pub(crate) fn releases(message: &v1::ReleaseRequest) -> CallResult<Vec<HeldLock>> {
     if message.locks.is_empty() {
         lock_name("name", &message.name)?;
         return Ok(vec![HeldLock { name: message.name.clone(), token: token("token", message.token)? }]);
@@ -134,13 +134,13 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
         lock_name(format_args!("locks[{i}].name"), &lock.name)?;
         Ok(HeldLock { name: lock.name.clone(), token: token(&format!("locks[{i}].token"), lock.token)? })
     };
-    let locks: Vec<_> = message.locks.iter().enumerate().map(to_held_lock).collect::<Result<_, CallError>>()?;
+    let locks: Vec<_> = message.locks.iter().enumerate().map(to_held_lock).collect::<CallResult<_>>()?;
     rules::release_list(&locks)?;
     Ok(locks)
 }
 
 /// Validates a watch request. Returns its filter and the revision to start after.
-pub(crate) fn watch(message: v1::WatchRequest) -> Result<(WatchFilter, Option<Revision>), CallError> {
+pub(crate) fn watch(message: v1::WatchRequest) -> CallResult<(WatchFilter, Option<Revision>)> {
     use v1::watch_request::Target as RequestTarget;
     let namespace = namespace(message.namespace)?;
     let target = match message.target {

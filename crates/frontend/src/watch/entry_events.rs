@@ -32,12 +32,10 @@ impl Serialize for PackedContents<'_> {
 impl EntryEvents {
     pub(super) fn new(events: Vec<Event>, has_watches: bool) -> Self {
         let bytes = events.iter().map(estimated_bytes).sum();
-        let Some(&Event { revision: Revision { index, .. }, at, .. }) = events.first() else {
+        let should_pack = !has_watches && bytes <= PACKED_BYTES_MAX;
+        let Some(&Event { revision: Revision { index, .. }, at, .. }) = events.first().filter(|_| should_pack) else {
             return Self::Shared { events: events.into(), bytes };
         };
-        if has_watches || bytes > PACKED_BYTES_MAX {
-            return Self::Shared { events: events.into(), bytes };
-        }
         // The encoding is about a third of the size, because integers are compact and there are no pointers.
         let packed = codec::encode_with_capacity(&PackedContents(&events), bytes / 3);
         Self::Packed { count: events.len(), events: packed.into(), index, at }
@@ -64,12 +62,9 @@ impl EntryEvents {
             Self::Packed { events, index, at, .. } => {
                 let contents: Vec<(Arc<str>, EventKind)> =
                     codec::decode(events).expect("what was packed here can be read");
-                let event = |(ordinal, (namespace, kind))| Event {
-                    revision: Revision { index: *index, ordinal },
-                    at: *at,
-                    namespace,
-                    kind,
-                };
+                let revision = |ordinal| Revision { index: *index, ordinal };
+                let event =
+                    |(ordinal, (namespace, kind))| Event { revision: revision(ordinal), at: *at, namespace, kind };
                 (0..).zip(contents).map(event).collect()
             }
         }

@@ -30,11 +30,8 @@ impl WatchFilter {
     /// Appends the watch events for those parts of `event` that match this filter.
     pub(crate) fn push_matching(&self, event: &Event, out: &mut Vec<v1::WatchEvent>) {
         match &self.target {
-            WatchTarget::Session(session) => {
-                if event.kind.lease() == Some(*session) {
-                    convert::push_watch_events(event, |_| true, out);
-                }
-            }
+            WatchTarget::Session(session) if event.kind.lease() != Some(*session) => {}
+            WatchTarget::Session(_) => convert::push_watch_events(event, |_| true, out),
             _ if *event.namespace != *self.namespace => {}
             WatchTarget::Namespace => convert::push_watch_events(event, |_| true, out),
             WatchTarget::Lock(name) => {

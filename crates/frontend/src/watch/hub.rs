@@ -15,7 +15,7 @@ use super::index::{WatchIndex, WatchSignal};
 use super::loss_reasons::LossReasonCache;
 use super::ring::{EventChunk, EventGap, EventRing, RingBounds, last_revision_of};
 use super::wall_times::WallClockMap;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 use crate::options::FrontendOptions;
 
 /// Maximum number of entries to read per acquisition of the ring's lock, which blocks apply.
@@ -47,10 +47,10 @@ pub(crate) struct EventHub {
 /// Unregisters a watch when dropped.
 #[derive(Debug)]
 pub(crate) struct WatchRegistration {
-    hub: Arc<EventHub>,
-    filter: WatchFilter,
+    pub(super) hub: Arc<EventHub>,
+    pub(super) filter: WatchFilter,
     key: u64,
-    signal: Arc<WatchSignal>,
+    pub(super) signal: Arc<WatchSignal>,
 }
 
 impl EventHub {
@@ -137,7 +137,7 @@ impl EventHub {
         self.stop.cancelled().await;
     }
 
-    pub(super) fn register(self: &Arc<Self>, filter: WatchFilter) -> Result<WatchRegistration, CallError> {
+    pub(super) fn register(self: &Arc<Self>, filter: WatchFilter) -> CallResult<WatchRegistration> {
         if self.stop.is_cancelled() {
             return Err(CallError::Stopping);
         }
@@ -199,20 +199,6 @@ impl ApplyObserver for EventHub {
         self.ring.lock().begin_after(state.applied().map_or(0, |entry| entry.index), state.newest_event());
         *self.wall_times.lock() = WallClockMap::starting_after(state.applied().map_or(0, |entry| entry.index));
         self.new_events.notify_one();
-    }
-}
-
-impl WatchRegistration {
-    pub(super) fn hub(&self) -> &EventHub {
-        &self.hub
-    }
-
-    pub(super) fn filter(&self) -> &WatchFilter {
-        &self.filter
-    }
-
-    pub(super) fn signal(&self) -> &WatchSignal {
-        &self.signal
     }
 }
 

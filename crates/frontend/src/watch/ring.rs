@@ -14,7 +14,7 @@ use super::entry_events::EntryEvents;
 /// Approximate number of events per read. It is limited because packed events are unpacked on every read.
 const EVENTS_PER_READ: usize = 1_024;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RingBounds {
     pub(crate) events_max: usize,
     pub(crate) bytes_max: usize,
@@ -28,7 +28,7 @@ struct RingEntry {
 }
 
 /// Events in revision order. The newest entry with events is always retained, regardless of its size.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct EventRing {
     bounds: RingBounds,
     entries: VecDeque<RingEntry>,
@@ -85,16 +85,7 @@ pub(crate) fn previous_revision(revision: Revision) -> Revision {
 impl EventRing {
     pub(crate) fn new(bounds: RingBounds) -> Self {
         // No event has this revision, so a watch that starts after it sees every event.
-        let start_revision = Revision::default();
-        Self {
-            bounds,
-            entries: VecDeque::new(),
-            event_count: 0,
-            bytes: 0,
-            oldest: start_revision,
-            start_revision,
-            last_index: 0,
-        }
+        Self { bounds, oldest: Revision::default(), ..Self::default() }
     }
 
     /// Drops all events, and restarts after the entry at `index`. No event up to that entry may be later than `newest`.
@@ -122,13 +113,9 @@ impl EventRing {
         }
     }
 
-    /// Returns the events after `revision`. The chunk ends after `entries_max` entries, or with the entry that reaches
+    /// Returns the events after `revision`. The chunk ends after `limit` entries, or with the entry that reaches
     /// [`EVENTS_PER_READ`] events.
-    pub(crate) fn events_after(
-        &self,
-        revision: Revision,
-        entries_max: usize,
-    ) -> Result<EventChunk<EntryEvents>, EventGap> {
+    pub(crate) fn events_after(&self, revision: Revision, limit: usize) -> Result<EventChunk<EntryEvents>, EventGap> {
         if revision < self.oldest {
             return Err(EventGap { oldest: self.oldest, skipped: revision < self.start_revision });
         }
@@ -139,7 +126,7 @@ impl EventRing {
             budget = budget.saturating_sub(entry.events.count());
             had_room
         };
-        let entries = self.entries.range(start..).take(entries_max).take_while(has_room);
+        let entries = self.entries.range(start..).take(limit).take_while(has_room);
         let entries: Vec<_> = entries.map(|entry| entry.events.clone()).collect();
         let has_more = start + entries.len() < self.entries.len();
         let last = if has_more { self.entries.get(start + entries.len() - 1).map(|entry| entry.index) } else { None };

@@ -52,12 +52,8 @@ impl WatchThrottles {
             principals.insert(quota_class, Arc::downgrade(&limiter));
             limiter
         });
-        WatchThrottle {
-            events_per_second: self.events_per_second,
-            node: Arc::clone(&self.node),
-            principal,
-            uncharged_events: 0,
-        }
+        let node = Arc::clone(&self.node);
+        WatchThrottle { events_per_second: self.events_per_second, node, principal, uncharged_events: 0 }
     }
 }
 

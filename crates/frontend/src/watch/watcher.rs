@@ -13,7 +13,7 @@ use super::filter::WatchFilter;
 use super::hub::{EventHub, WatchRegistration};
 use super::ring::{EventChunk, EventGap, previous_revision};
 use crate::convert;
-use crate::error::CallError;
+use crate::error::{CallError, CallResult};
 
 /// A message is sent once it has this many events or reaches `BYTES_PER_MESSAGE`. The events of one revision are never
 /// split across messages, because a watch resumes after a revision.
@@ -34,26 +34,22 @@ pub(crate) struct Watcher {
 
 impl Watcher {
     /// Registers a watch, which is notified of events from now on. Call [`Watcher::begin_after`] before using it.
-    pub(crate) fn register(
-        hub: &Arc<EventHub>,
-        filter: WatchFilter,
-        progress_interval: Duration,
-    ) -> Result<Self, CallError> {
+    pub(crate) fn register(hub: &Arc<EventHub>, filter: WatchFilter, progress_interval: Duration) -> CallResult<Self> {
         let registration = hub.register(filter)?;
         let next_progress = deadline_after(progress_interval);
         Ok(Self { registration, cursor: Revision::default(), unsent_start: None, progress_interval, next_progress })
     }
 
     /// Starts the watch after `revision`. Fails if the ring lacks any of the subsequent events.
-    pub(crate) async fn begin_after(&mut self, revision: Revision) -> Result<(), CallError> {
+    pub(crate) async fn begin_after(&mut self, revision: Revision) -> CallResult<()> {
         (self.cursor, self.unsent_start) = (revision, Some(revision));
         let compacted_error = |EventGap { oldest, .. }| CallError::RevisionCompacted { revision, oldest };
         loop {
-            let chunk = self.registration.hub().events_after(self.cursor).map_err(compacted_error)?;
+            let chunk = self.registration.hub.events_after(self.cursor).map_err(compacted_error)?;
             // Skip ahead to the first matching event, so that the watch does not fall behind the ring because of
             // unrelated events.
             if let Some(first) = self.first_match(&chunk) {
-                self.registration.signal().notify(previous_revision(first));
+                self.registration.signal.notify(previous_revision(first));
                 return Ok(());
             }
             self.cursor = chunk.through;
@@ -70,7 +66,7 @@ impl Watcher {
         let mut events = chunk.entries.iter().flat_map(|entry| entry.iter());
         let first = events.find(|event| {
             if event.revision > self.cursor {
-                self.registration.filter().push_matching(event, &mut matched);
+                self.registration.filter.push_matching(event, &mut matched);
             }
             !matched.is_empty()
         });
@@ -78,7 +74,7 @@ impl Watcher {
     }
 
     /// Returns the next message. No event is lost if the future is dropped before it resolves.
-    pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CallError> {
+    pub(crate) async fn next(&mut self) -> CallResult<v1::WatchResponse> {
         if let Some(from) = self.unsent_start.take() {
             return Ok(v1::WatchResponse { from: Some(convert::revision(from)), ..Default::default() });
         }
@@ -88,9 +84,9 @@ impl Watcher {
             }
             tokio::select! {
                 biased;
-                () = self.registration.hub().closed() => return Err(CallError::Stopping),
-                () = self.registration.hub().wait_for_leader_loss() => return Err(CallError::WatchLeaderLost),
-                () = self.registration.signal().notified.notified() => {}
+                () = self.registration.hub.closed() => return Err(CallError::Stopping),
+                () = self.registration.hub.wait_for_leader_loss() => return Err(CallError::WatchLeaderLost),
+                () = self.registration.signal.notified.notified() => {}
                 () = tokio::time::sleep_until(self.next_progress) => {
                     if let Some(message) = self.try_read()? {
                         return Ok(message);
@@ -106,15 +102,15 @@ impl Watcher {
 
     /// Reads the next chunk without waiting. Returns `None` if it has no matching events. If more events remain, the
     /// watch's signal is set again.
-    fn try_read(&mut self) -> Result<Option<v1::WatchResponse>, CallError> {
+    fn try_read(&mut self) -> CallResult<Option<v1::WatchResponse>> {
         // The order of these two calls matters: the second one sees any notification that arrives between them.
-        let notified_through = self.registration.hub().notified_through();
-        let Some(pending_after) = self.registration.signal().take() else {
+        let notified_through = self.registration.hub.notified_through();
+        let Some(pending_after) = self.registration.signal.take() else {
             self.cursor = self.cursor.max(notified_through);
             return Ok(None);
         };
         self.cursor = self.cursor.max(pending_after);
-        let chunk = self.registration.hub().events_after(self.cursor).map_err(|gap| self.gap_error(gap))?;
+        let chunk = self.registration.hub.events_after(self.cursor).map_err(|gap| self.gap_error(gap))?;
         let events = self.next_batch(&chunk);
         if events.is_empty() {
             return Ok(None);
@@ -131,17 +127,17 @@ impl Watcher {
         for event in entries.filter(|event: &&Event| event.revision > cursor) {
             if events.len() >= EVENTS_PER_MESSAGE || bytes >= BYTES_PER_MESSAGE {
                 // Leave the rest for the next message.
-                self.registration.signal().notify(self.cursor);
+                self.registration.signal.notify(self.cursor);
                 return events;
             }
             let len_before = events.len();
-            self.registration.filter().push_matching(event, &mut events);
+            self.registration.filter.push_matching(event, &mut events);
             bytes += events.iter().skip(len_before).map(Message::encoded_len).sum::<usize>();
             self.cursor = event.revision;
         }
         self.cursor = chunk.through;
         if chunk.has_more {
-            self.registration.signal().notify(self.cursor);
+            self.registration.signal.notify(self.cursor);
         }
         events
     }
