@@ -45,13 +45,13 @@ trap 'cluster down >/dev/null 2>&1 || true' EXIT
 up=$(cluster up 3 2>&1) || fail "$up"
 eval "$(grep ^export <<<"$up")"
 load() { "$work/counting" bench "$@" >/dev/null; }
-load uncontended --callers 1 --connections 1 --seconds 5
-load uncontended --callers 16 --connections 1 --seconds 5
-load uncontended --callers 64 --connections 8 --seconds 5
-load uncontended --callers 256 --connections 1 --seconds 10
-load uncontended --callers 64 --connections 8 --seconds 5 --unary
-load contended --callers 256 --locks 8 --seconds 5
-load mixed --callers 64 --seconds 5
+load uncontended --concurrency 1 --connections 1 --seconds 5
+load uncontended --concurrency 16 --connections 1 --seconds 5
+load uncontended --concurrency 64 --connections 8 --seconds 5
+load uncontended --concurrency 256 --connections 1 --seconds 10
+load uncontended --concurrency 64 --connections 8 --seconds 5 --unary
+load contended --concurrency 256 --locks 8 --seconds 5
+load mixed --concurrency 64 --seconds 5
 load sessions --seconds 5
 # Each process writes down its counts when it ends.
 cluster down

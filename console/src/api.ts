@@ -97,7 +97,7 @@ export interface Cluster {
   term: number;
   level: number;
   cluster_id: string;
-  trouble: string | null;
+  unavailable_reason: string | null;
   failures_tolerated: number | null;
   advice?: string | null;
   nodes: Node[];

@@ -13,9 +13,9 @@ interface HealthSummary {
 function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
-  const { nodes, leader, trouble, failures_tolerated: tolerated } = data;
+  const { nodes, leader, unavailable_reason: problem, failures_tolerated: tolerated } = data;
   // Show only the first sentence. The cluster view shows the advice that follows it.
-  if (trouble || leader === null) return { tone: "bad", text: trouble?.split(". ")[0] ?? "No leader" };
+  if (problem || leader === null) return { tone: "bad", text: problem?.split(". ")[0] ?? "No leader" };
   const diverged = nodes.find((node) => node.differs_at !== null);
   if (diverged) return { tone: "bad", text: `Node ${diverged.id} has diverged` };
   const tolerance = tolerated ? `tolerates ${pluralize(tolerated, "node failure")}` : "cannot tolerate another node failure";
@@ -55,7 +55,7 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
         <span role="status">{text}</span>
       </a>
       {cluster.error === UNREACHABLE_MESSAGE && <OtherNodeLinks nodes={cluster.data?.nodes.filter((node) => node.up) ?? []} />}
-      {cluster.data?.trouble && <OtherNodeLinks nodes={cluster.data.nodes.filter((node) => !node.up)} />}
+      {cluster.data?.unavailable_reason && <OtherNodeLinks nodes={cluster.data.nodes.filter((node) => !node.up)} />}
     </div>
   );
 }
@@ -108,7 +108,7 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
         <h2>Cluster</h2>
         <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
-      {data?.trouble && <p class="bad">{data.trouble}</p>}
+      {data?.unavailable_reason && <p class="bad">{data.unavailable_reason}</p>}
       {data &&
         warnings(data).map((warning) => (
           <p key={warning} class="warn">

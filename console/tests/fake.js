@@ -37,7 +37,7 @@ let revision = 100;
 const holds = new Map();
 const locks = new Map();
 const subscribers = new Set();
-const state = { trouble: null, required: false, nodes: 3, unreachable: [] };
+const state = { problem: null, required: false, nodes: 3, unreachable: [] };
 
 const lockOf = (namespace, name) => {
   const key = `${namespace}\0${name}`;
@@ -238,7 +238,7 @@ const HANDLERS = {
   },
   cluster() {
     const ids = Array.from({ length: state.nodes }, (_, at) => at + 1);
-    const leader = state.trouble ? null : Math.min(2, state.nodes);
+    const leader = state.problem ? null : Math.min(2, state.nodes);
     const node = (id) => {
       const up = !state.unreachable.includes(id);
       return {
@@ -265,8 +265,8 @@ const HANDLERS = {
       level: 3,
       cluster_id: "6f1c2a90d4b34e0c",
       version: "0.9.1",
-      trouble: state.trouble,
-      failures_tolerated: state.trouble ? null : left,
+      unavailable_reason: state.problem,
+      failures_tolerated: state.problem ? null : left,
       secret_round: null,
       nodes: ids.map(node),
     };
@@ -305,7 +305,7 @@ function authorize(call, bearer, { namespace = "default", all_namespaces }) {
     throw new ApiError(401, "TOKEN_NEEDED", "this cluster takes calls with a token only: ask its operator for one");
   if (bearer && call !== "cluster" && !all_namespaces && !namespace.startsWith(prefix))
     throw new ApiError(403, "ACCESS_DENIED", `billing does not have the role read in namespace ${namespace}: ask for another token`);
-  if (state.trouble && call !== "cluster") throw new ApiError(503, "NO_LEADER", state.trouble);
+  if (state.problem && call !== "cluster") throw new ApiError(503, "NO_LEADER", state.problem);
   return prefix ?? "";
 }
 
@@ -403,7 +403,7 @@ const SCENARIOS = {
     setTimeout(
       () =>
         Object.assign(state, {
-          trouble:
+          problem:
             "no majority: 1 of 3 nodes is reachable (unreachable: 1, 3). Run `leasehold cluster status` against every other node before you change anything",
           unreachable: [1, 3],
         }),

@@ -48,7 +48,8 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
         return Err(Failure::internal("unknown workload"));
     };
     let has_callers = !matches!(workload, Workload::Sessions { .. });
-    let connections = if has_callers { load_args.connections.min(load_args.callers) } else { load_args.connections };
+    let connections =
+        if has_callers { load_args.connections.min(load_args.concurrency) } else { load_args.connections };
     options::validate(&workload, load_args, connections)?;
     let stop = StopFlag::default();
     if !load_args.start {
@@ -88,7 +89,7 @@ async fn measure(
     let plan = RunPlan {
         ttl: load_args.ttl(&workload),
         workload,
-        clients: load_args.callers,
+        clients: load_args.concurrency,
         extra_locks: load_args.held,
         extra_locks_ttl: load_args.held_for,
         connections,

@@ -61,9 +61,9 @@ pub struct LoadArgs {
     #[arg(long)]
     pub(super) start: bool,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, default_value_t = 64, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
-    pub(super) callers: usize,
-    /// Number of connections that the clients share (at most --callers)
+    #[arg(long, alias = "callers", default_value_t = 64, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
+    pub(super) concurrency: usize,
+    /// Number of connections that the clients share (at most --concurrency)
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = positive_up_to(CONNECTIONS_MAX))]
     pub(super) connections: usize,
     /// Number of extra locks held throughout the run, each with its own lease (at most 2000000)
@@ -103,12 +103,12 @@ pub struct LocksArgs {
 
 #[derive(Debug, Clone, Args)]
 pub struct SessionsArgs {
-    /// Number of sessions to keep alive; --callers is ignored, and one message renews up to 500 sessions
+    /// Number of sessions to keep alive; --concurrency is ignored, and one message renews up to 500 sessions
     #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = positive_up_to(SESSIONS_MAX))]
     pub(super) sessions: usize,
     /// Interval between renewals of a session (default: a third of --ttl)
-    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
-    pub(super) every: Option<Duration>,
+    #[arg(long, alias = "every", value_parser = parse_duration, value_name = "DUR")]
+    pub(super) renew_interval: Option<Duration>,
     #[command(flatten)]
     pub(super) load: LoadArgs,
 }
@@ -179,7 +179,7 @@ impl<C: Args> BenchCommand<C> {
             Self::Expiry(args) => (Workload::Expiry { background: args.background }, &args.load),
             Self::Sessions(args) => {
                 let ttl = args.load.ttl.unwrap_or(Duration::from_secs(10));
-                let renew_interval = args.every.unwrap_or(ttl / 3);
+                let renew_interval = args.renew_interval.unwrap_or(ttl / 3);
                 (Workload::Sessions { sessions: args.sessions, renew_interval }, &args.load)
             }
             Self::Compare(_) | Self::Hollow(_) => return None,
@@ -191,9 +191,9 @@ impl<C: Args> BenchCommand<C> {
 pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize) -> Result<(), Failure> {
     let ttl = load.ttl(workload);
     let problem = match workload {
-        Workload::Sessions { renew_interval, .. } if renew_interval.is_zero() || *renew_interval >= ttl => {
-            Some(format!("--every: {renew_interval:?} must be greater than zero and less than --ttl ({ttl:?})"))
-        }
+        Workload::Sessions { renew_interval, .. } if renew_interval.is_zero() || *renew_interval >= ttl => Some(
+            format!("--renew-interval: {renew_interval:?} must be greater than zero and less than --ttl ({ttl:?})"),
+        ),
         Workload::Expiry { .. } if ttl > Duration::from_secs(20) => {
             Some(format!("--ttl: {ttl:?} exceeds 20s, the maximum for the expiry workload"))
         }
@@ -201,7 +201,7 @@ pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize)
             Some(format!("--background: {background} is above {CLIENTS_MAX}"))
         }
         Workload::Sessions { .. } => None,
-        _ => return validate_clients_per_connection(load.callers, connections),
+        _ => return validate_clients_per_connection(load.concurrency, connections),
     };
     problem.map_or(Ok(()), |problem| Err(Failure::usage(problem)))
 }
@@ -213,7 +213,7 @@ pub(super) fn validate_clients_per_connection(clients: usize, connections: usize
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "--callers: {clients} clients on {connections} connections exceeds the limit of \
+        "--concurrency: {clients} clients on {connections} connections exceeds the limit of \
          {CLIENTS_PER_CONNECTION_MAX} per connection"
     )))
 }
@@ -246,20 +246,33 @@ mod tests {
     }
 
     #[test]
+    fn legacy_flag_names_are_accepted() {
+        for (legacy, current) in [
+            ("sessions --callers 3 --every 2s", "sessions --concurrency 3 --renew-interval 2s"),
+            ("compare --callers 3", "compare --concurrency 3"),
+        ] {
+            assert_eq!(format!("{:?}", parse(legacy).unwrap()), format!("{:?}", parse(current).unwrap()));
+        }
+    }
+
+    #[test]
     fn invalid_flags_are_rejected_with_name_and_limit() {
         for (line, expected) in [
-            ("uncontended --callers 0", "'--callers <N>': 0 is not between 1 and 100000"),
+            ("uncontended --concurrency 0", "'--concurrency <N>': 0 is not between 1 and 100000"),
             ("uncontended --connections 2000", "'--connections <N>': 2000 is not between 1 and 1024"),
             ("uncontended --seconds 0", "'--seconds <S>': 0 is not between 0.1 and 43200"),
             ("uncontended --seconds many", "\"many\" is not a number of seconds"),
             ("uncontended --warm-up 2h", "'--warm-up <DUR>': 7200s is above 3600s"),
             ("contended --locks 1001", "'--locks <N>': 1001 is not between 1 and 1000"),
             (
-                "uncontended --callers 9000 --connections 2",
-                "--callers: 9000 clients on 2 connections exceeds the limit of 4096",
+                "uncontended --concurrency 9000 --connections 2",
+                "--concurrency: 9000 clients on 2 connections exceeds the limit of 4096",
             ),
             ("uncontended --held 2000001", "'--held <N>': 2000001 is above 2000000"),
-            ("sessions --ttl 3s --every 3s", "--every: 3s must be greater than zero and less than --ttl (3s)"),
+            (
+                "sessions --ttl 3s --renew-interval 3s",
+                "--renew-interval: 3s must be greater than zero and less than --ttl (3s)",
+            ),
             ("expiry --ttl 1m", "--ttl: 60s exceeds 20s"),
         ] {
             let message = error_message(line);

@@ -102,6 +102,12 @@ impl Error {
         }
     }
 
+    /// Returns whether the request may or may not have been applied, that is, whether this is [`Error::FateUnknown`].
+    #[must_use]
+    pub fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::FateUnknown { .. })
+    }
+
     /// Returns whether a node reported that the lease or session does not exist.
     pub(crate) fn is_session_not_found(&self) -> bool {
         matches!(self, Self::Refused { reason, .. } if reason == NO_SESSION_REASON)

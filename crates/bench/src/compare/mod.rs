@@ -62,8 +62,8 @@ pub struct CompareArgs {
     #[arg(long, value_enum, default_value_t = CompareWorkload::Uncontended)]
     workload: CompareWorkload,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, default_value_t = 256, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
-    callers: usize,
+    #[arg(long, alias = "callers", default_value_t = 256, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
+    concurrency: usize,
     /// Connection counts to try; each system is measured with the count that performs best
     #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = positive_up_to(CONNECTIONS_MAX))]
     connections: Vec<usize>,
@@ -100,7 +100,7 @@ pub struct CompareArgs {
 
 impl CompareArgs {
     fn job(&self, connections: usize, warm_up: Duration, duration: Duration) -> Job {
-        let Self { workload, callers: clients, locks, ttl, target, unary, .. } = *self;
+        let Self { workload, concurrency: clients, locks, ttl, target, unary, .. } = *self;
         Job { workload, clients, connections, locks, ttl, warm_up, duration, target, unary }
     }
 }
@@ -221,10 +221,10 @@ pub(super) async fn run(mut args: CompareArgs) -> Result<Exit, Failure> {
     args.peers.retain(|peer| seen.insert(*peer));
     args.connections.sort_unstable();
     args.connections.dedup();
-    options::validate_clients_per_connection(args.callers, args.connections[0])?;
-    args.connections.retain(|connections| *connections <= args.callers);
+    options::validate_clients_per_connection(args.concurrency, args.connections[0])?;
+    args.connections.retain(|connections| *connections <= args.concurrency);
     if args.connections.is_empty() {
-        return Err(Failure::usage(format!("--connections: every value exceeds --callers ({})", args.callers)));
+        return Err(Failure::usage(format!("--connections: every value exceeds --concurrency ({})", args.concurrency)));
     }
     args.peers.iter().try_for_each(|peer| peer.validate(args.workload, args.unary))?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);

@@ -96,7 +96,7 @@ pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(
             output::print_json(&CompareJson {
                 workload: workload.name(),
                 unit: workload.unit(),
-                callers: args.callers,
+                callers: args.concurrency,
                 rounds: args.rounds,
                 seconds: args.seconds.as_secs_f64(),
                 ratios,
@@ -166,7 +166,7 @@ fn build_plot(args: &CompareArgs, measured: &[MeasuredSystem], totals: &[Stats],
         totals.latencies().iter().map(line).collect::<Vec<_>>()
     });
     Plot {
-        title: format!("leasehold bench compare: {workload}, {} callers", args.callers),
+        title: format!("leasehold bench compare: {workload}, {} clients", args.concurrency),
         x_unit: "rounds".to_owned(),
         throughput_unit: format!("{unit}/s"),
         throughput: measured.iter().map(by_round).collect(),

@@ -149,7 +149,7 @@ pub(crate) fn build_plot(plan: &RunPlan, stats: &Stats) -> Plot {
     let latencies = stats.latencies().iter().map(|(kind, histogram)| percentile_series(kind.name(), histogram));
     let RunPlan { workload, clients, connections, .. } = plan;
     Plot {
-        title: format!("leasehold bench {}: {clients} callers, {connections} connections", workload.name()),
+        title: format!("leasehold bench {}: {clients} clients, {connections} connections", workload.name()),
         x_unit: "seconds".to_owned(),
         throughput_unit: format!("{}/s", workload.unit()),
         throughput: vec![Series { name: workload.unit().to_owned(), points }],

@@ -261,7 +261,7 @@ async fn timed_out_wait_with_unconfirmed_cancel_has_unknown_outcome() {
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire_timeout(Duration::from_millis(200)));
     let _queued = cluster.next_acquire().await;
     cluster.mute(0);
-    assert!(matches!(waiting.await.unwrap(), Err(Error::FateUnknown { .. })));
+    assert!(waiting.await.unwrap().is_err_and(|error| error.is_outcome_unknown()));
 }
 
 #[tokio::test]

@@ -75,8 +75,9 @@ impl AuditGuard {
         }
     }
 
+    /// `door` is the legacy alias for `api`.
     fn write(&self, result: &str, why: Option<&str>, left_out: Option<u64>) {
-        let (door, peer, caller) =
+        let (api, peer, caller) =
             (self.client.api.name(), self.client.address.map(display), self.principal_name.as_deref());
         // The strings of a successful action have passed validation, so they need no truncation.
         let truncate_if_failed = |text: &str| if why.is_some() { truncated(text) } else { text.to_owned() };
@@ -85,27 +86,27 @@ impl AuditGuard {
             AuditAction::ForceRelease(ForceRelease { namespace, name, token, reason }) => {
                 let (act, lock, token, reason) =
                     ("force_release", truncate_if_failed(name), token.0, truncate_if_failed(reason));
-                info!(target: AUDIT_TARGET, act, door, peer, caller, namespace, lock, token, reason, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, lock, token, reason, result, why, left_out);
             }
             AuditAction::RaiseLevel(level) => {
-                info!(target: AUDIT_TARGET, act = "raise_level", door, peer, caller, level, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "raise_level", api, door = api, peer, caller, level, result, why, left_out);
             }
             AuditAction::RemoveNode(node) => {
-                info!(target: AUDIT_TARGET, act = "remove_node", door, peer, caller, node, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "remove_node", api, door = api, peer, caller, node, result, why, left_out);
             }
             AuditAction::TransferLeader(node) => {
-                info!(target: AUDIT_TARGET, act = "transfer_leader", door, peer, caller, node, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "transfer_leader", api, door = api, peer, caller, node, result, why, left_out);
             }
             AuditAction::SetLimits(ChangeLimits { namespace, changes }) => {
                 let value = |change: &LimitChange| change.value.map_or("default".to_owned(), |value| value.to_string());
                 let limits = changes.iter().map(|change| format!("{}={}", change.limit.name(), value(change)));
                 let (act, limits) = ("set_limits", truncate_if_failed(&limits.collect::<Vec<_>>().join(" ")));
-                info!(target: AUDIT_TARGET, act, door, peer, caller, namespace, limits, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, limits, result, why, left_out);
             }
             AuditAction::ChangeAccess(change) => {
                 let (act, name, rights) = access_change_fields(change);
                 let (name, rights) = (name.map(truncate_if_failed), rights.as_deref().map(truncate_if_failed));
-                info!(target: AUDIT_TARGET, act, door, peer, caller, name, rights, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, name, rights, result, why, left_out);
             }
         }
     }
@@ -150,12 +151,12 @@ fn access_change_fields(change: &ChangeAccess) -> (&'static str, Option<&str>, O
 pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallError) {
     crate::metrics::DENIED_CALLS.increment(caller.api);
     let Some(left_out) = admit_line() else { return };
-    let (door, peer, result) = (caller.api.name(), caller.address.map(display), status::reason(why));
+    let (api, peer, result) = (caller.api.name(), caller.address.map(display), status::reason(why));
     let denial = if let CallError::Denied(denial) = why { Some(denial) } else { None };
     let caller = denial.and_then(|denial| denial.principal.as_deref());
     let namespace = denial.and_then(|denial| denial.namespace.as_deref());
     let lock = denial.and_then(|denial| denial.lock.as_deref()).map(truncated);
-    info!(target: AUDIT_TARGET, act = "refused", door, peer, caller, call, namespace, lock, result, why = %why, left_out);
+    info!(target: AUDIT_TARGET, act = "refused", api, door = api, peer, caller, call, namespace, lock, result, why = %why, left_out);
 }
 
 /// Returns `None` if the rate limit suppresses this line. Otherwise returns the number of lines suppressed before it,

@@ -70,6 +70,7 @@ pub(super) fn audit(waiver: PolicyWaiver, context: &CommandContext<'_>, lock: &s
     warn!(
         target: AUDIT_TARGET,
         act = "skip_check",
+        api = Api::Redis.name(),
         door = Api::Redis.name(),
         namespace = %context.account.namespace,
         lock,

@@ -43,8 +43,10 @@ fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
     let cluster = Cluster::start_three_nodes();
     for transport in ["", "--unary"] {
         for target in ["all", "leader", "follower"] {
-            let report =
-                run_bench(&cluster, &format!("uncontended --callers 6 --connections 2 --target {target} {transport}"));
+            let report = run_bench(
+                &cluster,
+                &format!("uncontended --concurrency 6 --connections 2 --target {target} {transport}"),
+            );
             assert_valid_report(&report, &["acquire", "release"]);
             let nodes = match target {
                 "all" => 3,
@@ -65,14 +67,14 @@ fn every_workload_reports_results_and_cleans_up() {
     let svg_flag = format!("--svg {}", svg.display());
     for (line, operations) in [
         (
-            &*format!("contended --locks 2 --callers 8 --connections 2 {svg_flag}"),
+            &*format!("contended --locks 2 --concurrency 8 --connections 2 {svg_flag}"),
             &["acquire", "release", "handover"][..],
         ),
-        ("contended --callers 3 --unary", &["handover"]),
-        ("try-busy --locks 70 --callers 8", &["held"]),
-        ("mixed --locks 2 --callers 16", &["acquire", "release", "held", "handover", "get"]),
-        ("sessions --sessions 50 --ttl 3s --every 100ms --connections 2", &["renew"]),
-        ("expiry --ttl 300ms --callers 4 --background 4", &["lag", "background"]),
+        ("contended --concurrency 3 --unary", &["handover"]),
+        ("try-busy --locks 70 --concurrency 8", &["held"]),
+        ("mixed --locks 2 --concurrency 16", &["acquire", "release", "held", "handover", "get"]),
+        ("sessions --sessions 50 --ttl 3s --renew-interval 100ms --connections 2", &["renew"]),
+        ("expiry --ttl 300ms --concurrency 4 --background 4", &["lag", "background"]),
     ] {
         assert_valid_report(&run_bench(&cluster, line), operations);
         assert_no_locks_or_sessions(&cluster);
@@ -83,7 +85,7 @@ fn every_workload_reports_results_and_cleans_up() {
 #[test]
 fn sigint_stops_bench_and_releases_its_locks() {
     let cluster = Cluster::start();
-    let mut command = cluster.command(["bench", "contended", "--callers", "4", "--seconds", "600"]);
+    let mut command = cluster.command(["bench", "contended", "--concurrency", "4", "--seconds", "600"]);
     let process = BackgroundProcess::start(&mut command);
     eventually("the load", || {
         remaining_locks_and_sessions(&cluster).0.as_array().is_some_and(|locks| !locks.is_empty())
@@ -99,7 +101,7 @@ fn bench_reports_unreachable_node_and_measures_remaining_nodes() {
     let cluster = Cluster::start();
     let endpoints = format!("127.0.0.1:1,{}", cluster.endpoints);
     let mut command = leasehold();
-    command.args(["bench", "uncontended", "--endpoints", &endpoints, "--callers", "4", "--connections", "2"]);
+    command.args(["bench", "uncontended", "--endpoints", &endpoints, "--concurrency", "4", "--connections", "2"]);
     command.args(["--seconds", "1", "--warm-up", "0s", "-o", "json"]);
     let run = run(&mut command);
     assert_eq!(run.code, 0, "{run:?}");
@@ -115,7 +117,7 @@ fn bench_stops_nodes_that_it_started() {
         "bench",
         "uncontended",
         "--start",
-        "--callers",
+        "--concurrency",
         "2",
         "--seconds",
         "1",
@@ -151,7 +153,7 @@ fn compare_names_package_of_missing_system() {
 fn compare_rejects_invalid_options() {
     for (line, expected) in [
         ("--peers zookeeper --workload contended", "--peers: zookeeper"),
-        ("--callers 4 --connections 8,64", "--connections: every value exceeds --callers (4)"),
+        ("--concurrency 4 --connections 8,64", "--connections: every value exceeds --concurrency (4)"),
         ("--peers grpc", "--peers: grpc has no locks"),
         (
             "--peers leasehold-redis --workload contended",
@@ -170,8 +172,9 @@ fn compare_rejects_invalid_options() {
 /// Takes longer than 5 s: two servers are benchmarked in turn. Requires no external programs.
 #[test]
 fn compare_measures_unary_calls_against_no_op_grpc_server() {
-    let run =
-        run_compare("--peers grpc --unary --callers 2 --connections 1 --seconds 0.5 --warm-up 0s --rounds 1 -o json");
+    let run = run_compare(
+        "--peers grpc --unary --concurrency 2 --connections 1 --seconds 0.5 --warm-up 0s --rounds 1 -o json",
+    );
     assert_eq!(run.code, 0, "{run:?}");
     let report = run.json();
     let ratio = report["ratios"]["grpc"]["median"].as_f64().unwrap();
@@ -185,7 +188,7 @@ fn compare_measures_unary_calls_against_no_op_grpc_server() {
 #[test]
 fn compare_measures_other_apis_and_disk_against_native_stream() {
     let peers = ["dapr-grpc", "dapr-http", "hold", "redis-door", "disk"];
-    let line = "--callers 2 --connections 2 --seconds 2 --warm-up 0s --rounds 1 -o json --peers";
+    let line = "--concurrency 2 --connections 2 --seconds 2 --warm-up 0s --rounds 1 -o json --peers";
     let run = run_compare(&format!("{line} {}", peers.join(",")));
     assert_eq!(run.code, 0, "{run:?}");
     let report = run.json();
@@ -213,7 +216,7 @@ fn compare_runs_systems_in_rounds_and_removes_their_data() {
     }
     let dir = tempfile::tempdir().unwrap();
     let mut command = leasehold();
-    command.args(["bench", "compare", "--peers", &peers.join(","), "--callers", "8", "--connections", "1,64"]);
+    command.args(["bench", "compare", "--peers", &peers.join(","), "--concurrency", "8", "--connections", "1,64"]);
     command.args(["--seconds", "1", "--warm-up", "100ms", "--rounds", "2", "-o", "json", "--dir"]).arg(dir.path());
     let run = run(&mut command);
     assert_eq!(run.code, 0, "{run:?}");
@@ -233,7 +236,7 @@ fn compare_runs_systems_in_rounds_and_removes_their_data() {
         assert_eq!(
             (results["trials"].as_array().unwrap().len(), &results["connections"]),
             (1, &1.into()),
-            "64 are above --callers"
+            "64 are above --concurrency"
         );
         assert!(results["latency_ms"]["acquire"]["p99"].as_f64().unwrap() > 0.0, "{report}");
         for field in ["version", "durability", "operations"] {

@@ -8,9 +8,9 @@ function summarizeHealth({ data, error }) {
   return { tone: "bad", text: error };
  if (!data)
   return { tone: "dim", text: "Loading…" };
- const { nodes, leader, trouble, failures_tolerated: tolerated } = data;
- if (trouble || leader === null)
-  return { tone: "bad", text: trouble?.split(". ")[0] ?? "No leader" };
+ const { nodes, leader, unavailable_reason: problem, failures_tolerated: tolerated } = data;
+ if (problem || leader === null)
+  return { tone: "bad", text: problem?.split(". ")[0] ?? "No leader" };
  const diverged = nodes.find((node) => node.differs_at !== null);
  if (diverged)
   return { tone: "bad", text: `Node ${diverged.id} has diverged` };
@@ -36,7 +36,7 @@ export function Health({ cluster }) {
    cluster.data?.nodes.map(({ id, role, up }) => (h("i", { key: id, class: up ? role : "down", title: `node ${id}: ${up ? role : "unreachable"}` }, id))),
    h("span", { role: "status" }, text)),
   cluster.error === UNREACHABLE_MESSAGE && h(OtherNodeLinks, { nodes: cluster.data?.nodes.filter((node) => node.up) ?? [] }),
-  cluster.data?.trouble && h(OtherNodeLinks, { nodes: cluster.data.nodes.filter((node) => !node.up) })));
+  cluster.data?.unavailable_reason && h(OtherNodeLinks, { nodes: cluster.data.nodes.filter((node) => !node.up) })));
 }
 function warnings({ nodes, level, advice }) {
  const up = nodes.filter((node) => node.up);
@@ -75,7 +75,7 @@ export function ClusterView({ cluster }) {
   h("header", null,
    h("h2", null, "Cluster"),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
-  data?.trouble && h("p", { class: "bad" }, data.trouble),
+  data?.unavailable_reason && h("p", { class: "bad" }, data.unavailable_reason),
   data &&
    warnings(data).map((warning) => (h("p", { key: warning, class: "warn" }, warning))),
   data && (h("div", { class: "wide" },
