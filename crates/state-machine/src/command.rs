@@ -104,18 +104,12 @@ impl Operation {
             | Self::SetLimits(_)
             | Self::SetLevel(_) => 1,
             Self::Acquire(acquire) => acquire.level(),
-            Self::Release(release) => {
-                if release.locks.len() == 1 && !release.all_or_nothing {
-                    1
-                } else {
-                    2
-                }
-            }
+            Self::Release(release) if release.locks.len() == 1 && !release.all_or_nothing => 1,
             Self::Renew(renew) => {
                 let plain = !renew.all_or_nothing && renew.leases.iter().all(|lease| lease.exact.is_none());
                 if plain { 1 } else { 2 }
             }
-            Self::OpenSession(_) | Self::SetValue(_) | Self::ForceRelease(_) => 2,
+            Self::Release(_) | Self::OpenSession(_) | Self::SetValue(_) | Self::ForceRelease(_) => 2,
             Self::AbandonAcquire(_) => LEVEL_RESEND_TRACKING,
             Self::ChangeLimits(_) => LEVEL_CHANGE_LIMITS,
             Self::RenewSeen(_) => LEVEL_RENEWAL_COUNTS,

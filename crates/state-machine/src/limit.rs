@@ -48,6 +48,8 @@ pub struct LimitRange {
 pub const TTL_MS_DEFAULT: u64 = 30_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const LARGE_ENTRY_REASON: &str = "larger log entries would slow down all clients";
+const DEFAULT_TTL_REASON: &str = "clients use this TTL by default";
+const NO_LOCK_REASON: &str = "no lock could be acquired";
 
 impl Limit {
     /// All limits, in display order.
@@ -110,57 +112,33 @@ impl Limit {
     /// at their endpoints, so no change can make the two inconsistent.
     #[must_use]
     pub fn range(self) -> LimitRange {
-        let range = |lowest, reason_if_below, highest, reason_if_above| LimitRange {
-            lowest,
-            reason_if_below,
-            highest,
-            reason_if_above,
-        };
-        match self {
-            Self::NameBytesMax => range(64, "typical lock names would be rejected", 512, LARGE_ENTRY_REASON),
-            Self::OwnerBytesMax => range(
-                128,
-                "clients that send user, host and process as the owner would be rejected",
-                256,
-                LARGE_ENTRY_REASON,
-            ),
-            Self::MetadataBytesMax => range(0, "", 1024, LARGE_ENTRY_REASON),
-            Self::TtlMsMin => {
-                let reason_if_above = "clients use this TTL by default";
-                range(100, "no client could renew in time", TTL_MS_DEFAULT, reason_if_above)
+        let (lowest, reason_if_below, highest, reason_if_above) = match self {
+            Self::NameBytesMax => (64, "typical lock names would be rejected", 512, LARGE_ENTRY_REASON),
+            Self::OwnerBytesMax => {
+                let reason_if_below = "clients that send user, host and process as the owner would be rejected";
+                (128, reason_if_below, 256, LARGE_ENTRY_REASON)
             }
+            Self::MetadataBytesMax => (0, "", 1024, LARGE_ENTRY_REASON),
+            Self::TtlMsMin => (100, "no client could renew in time", TTL_MS_DEFAULT, DEFAULT_TTL_REASON),
             Self::TtlMsMax => {
-                let reason_if_below = "clients use this TTL by default";
-                range(
-                    TTL_MS_DEFAULT,
-                    reason_if_below,
-                    30 * DAY_MS,
-                    "a crashed holder would keep its locks for too long",
-                )
+                (TTL_MS_DEFAULT, DEFAULT_TTL_REASON, 30 * DAY_MS, "a crashed holder would keep its locks for too long")
             }
             Self::WaitMsMax => {
                 let reason_if_below = "clients request this wait time and would be rejected";
-                range(30_000, reason_if_below, 30_000, "the call would time out first; clients repeat the wait instead")
+                (30_000, reason_if_below, 30_000, "the call would time out first; clients repeat the wait instead")
             }
-            Self::LeasesMax => {
-                range(1, "no lock could be acquired", LEASES_MAX as u64, "a cluster cannot hold more leases")
-            }
-            Self::LocksPerLeaseMax => {
-                range(1, "no lock could be acquired", SIDE_EFFECTS_PER_ENTRY_MAX as u64, LARGE_ENTRY_REASON)
-            }
-            Self::LocksPerAcquireMax => range(1, "no lock could be acquired", 64, LARGE_ENTRY_REASON),
-            Self::WaitersPerLockMax => range(1, "no client could wait for a lock", 100_000, LARGE_ENTRY_REASON),
+            Self::LeasesMax => (1, NO_LOCK_REASON, LEASES_MAX as u64, "a cluster cannot hold more leases"),
+            Self::LocksPerLeaseMax => (1, NO_LOCK_REASON, SIDE_EFFECTS_PER_ENTRY_MAX as u64, LARGE_ENTRY_REASON),
+            Self::LocksPerAcquireMax => (1, NO_LOCK_REASON, 64, LARGE_ENTRY_REASON),
+            Self::WaitersPerLockMax => (1, "no client could wait for a lock", 100_000, LARGE_ENTRY_REASON),
             Self::ActorBytesMax => {
-                range(64, "the actor names that clients generate would be rejected", 128, LARGE_ENTRY_REASON)
+                (64, "the actor names that clients generate would be rejected", 128, LARGE_ENTRY_REASON)
             }
-            Self::LockDelayMsMax => {
-                range(0, "", 60 * 60 * 1000, "a lock would be unavailable for too long after a crash")
-            }
-            Self::ValueBytesMax => range(0, "", 4096, LARGE_ENTRY_REASON),
-            Self::ReasonBytesMax => {
-                range(64, "typical force-release reasons would be rejected", 512, LARGE_ENTRY_REASON)
-            }
-        }
+            Self::LockDelayMsMax => (0, "", 60 * 60 * 1000, "a lock would be unavailable for too long after a crash"),
+            Self::ValueBytesMax => (0, "", 4096, LARGE_ENTRY_REASON),
+            Self::ReasonBytesMax => (64, "typical force-release reasons would be rejected", 512, LARGE_ENTRY_REASON),
+        };
+        LimitRange { lowest, reason_if_below, highest, reason_if_above }
     }
 
     #[must_use]

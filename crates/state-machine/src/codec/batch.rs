@@ -87,12 +87,10 @@ impl<'a> ByteReader<'a> {
     }
 
     fn read_u64(&mut self) -> Result<u64, DecodeError> {
-        let bytes = self.take(8)?;
-        Ok(u64::from_le_bytes(bytes.try_into().map_err(|_| DecodeError::Empty)?))
+        self.take(8)?.try_into().map(u64::from_le_bytes).map_err(|_| DecodeError::Empty)
     }
 
     fn read_u32(&mut self) -> Result<u32, DecodeError> {
-        let bytes = self.take(4)?;
-        Ok(u32::from_le_bytes(bytes.try_into().map_err(|_| DecodeError::Empty)?))
+        self.take(4)?.try_into().map(u32::from_le_bytes).map_err(|_| DecodeError::Empty)
     }
 }

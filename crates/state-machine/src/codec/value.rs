@@ -1,5 +1,6 @@
 //! Encoding of single values: a version byte followed by bincode.
 
+use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use serde::Serialize;
@@ -38,13 +39,7 @@ pub enum DecodeError {
 /// Large enough for most rows and commands, so that encoding allocates only once.
 const INITIAL_CAPACITY_BYTES: usize = 192;
 
-type Config = bincode::config::Configuration<
-    bincode::config::LittleEndian,
-    bincode::config::Varint,
-    bincode::config::Limit<VALUE_BYTES_MAX>,
->;
-
-const fn config() -> Config {
+const fn config() -> Configuration<LittleEndian, Varint, Limit<VALUE_BYTES_MAX>> {
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
 }
 

@@ -70,15 +70,12 @@ impl<T> Slots<T> {
     }
 
     pub(crate) fn insert(&mut self, row: T) -> SlotId {
-        let chunk_index = match self.non_full_chunks.last() {
-            Some(chunk_index) => *chunk_index,
-            None => {
-                let chunk_index = u32::try_from(self.chunks.len()).expect("a table has fewer than 2^32 rows");
-                self.chunks.push(SlotChunk::default());
-                self.non_full_chunks.push(chunk_index);
-                chunk_index
-            }
-        };
+        let chunk_index = self.non_full_chunks.last().copied().unwrap_or_else(|| {
+            let chunk_index = u32::try_from(self.chunks.len()).expect("a table has fewer than 2^32 rows");
+            self.chunks.push(SlotChunk::default());
+            self.non_full_chunks.push(chunk_index);
+            chunk_index
+        });
         let chunk = &mut self.chunks[chunk_index as usize];
         chunk.used += 1;
         if chunk.used == SLOTS_PER_CHUNK {
@@ -99,11 +96,9 @@ impl<T> Slots<T> {
     pub(crate) fn remove(&mut self, SlotId(slot): SlotId) -> T {
         let chunk_index = slot / SLOTS_PER_CHUNK;
         let chunk = &mut self.chunks[chunk_index as usize];
-        let Slot::Used(row) =
-            std::mem::replace(&mut chunk.slots[(slot % SLOTS_PER_CHUNK) as usize], Slot::Free(chunk.first_free))
-        else {
-            unreachable!("{FREE_SLOT_MESSAGE}")
-        };
+        let entry =
+            std::mem::replace(&mut chunk.slots[(slot % SLOTS_PER_CHUNK) as usize], Slot::Free(chunk.first_free));
+        let Slot::Used(row) = entry else { unreachable!("{FREE_SLOT_MESSAGE}") };
         chunk.first_free = slot % SLOTS_PER_CHUNK;
         let was_full = chunk.used == SLOTS_PER_CHUNK;
         chunk.used -= 1;

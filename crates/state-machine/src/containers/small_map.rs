@@ -26,11 +26,8 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
         match self {
             // Keys usually arrive in ascending order.
             Self::List(list) if list.len() < LIST_LEN_MAX => {
-                let index = if list.last().is_none_or(|(last, _)| *last < key) {
-                    list.len()
-                } else {
-                    list.partition_point(|(other, _)| *other < key)
-                };
+                let is_last = list.last().is_none_or(|(last, _)| *last < key);
+                let index = if is_last { list.len() } else { list.partition_point(|(other, _)| *other < key) };
                 // Grow slowly, because doubling would leave a third of the memory unused. This matters because every
                 // ended hold has an entry in two of these lists.
                 if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_LEN_MIN {

@@ -157,13 +157,11 @@ impl<K: Key, V> Table<K, V> {
 
     /// Inserts a value and returns the previous one, if any.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        match self.find(&key) {
-            Some(slot) => Some(std::mem::replace(&mut self.row_mut(slot).value, value)),
-            None => {
-                self.insert_new(key, value);
-                None
-            }
+        if let Some(slot) = self.find(&key) {
+            return Some(std::mem::replace(&mut self.row_mut(slot).value, value));
         }
+        self.insert_new(key, value);
+        None
     }
 
     pub(crate) fn remove_at(&mut self, slot: SlotId) -> Row<K, V> {

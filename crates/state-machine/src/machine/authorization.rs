@@ -7,12 +7,14 @@
 use super::state::{ClientIdentity, StateMachine};
 use crate::tables::keys::WaiterId;
 use crate::tables::owners::{PrincipalId, SECRET_PRINCIPAL_ID};
-use crate::tables::rows::HOLD_ACTOR_SCOPE;
-use crate::tables::rows::RequestState;
+use crate::tables::rows::{HOLD_ACTOR_SCOPE, RequestState};
 use crate::{
-    Command, DenialReason, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal, RELEASES_MAX,
-    Rejection, Release, RequestId, Role,
+    ChangeLimits, Command, DenialReason, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal,
+    RELEASES_MAX, Rejection, Release, RequestId, Role, SetLimits,
 };
+
+/// The result of an authorization check.
+type Verdict = Result<(), DenialReason>;
 
 /// An action on an existing lease, grant or wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,12 +28,7 @@ pub(super) enum OwnerAction {
 impl StateMachine {
     /// Checks that a client currently has a role in a namespace, where `*` means the whole cluster. Unless access
     /// tokens are required, an anonymous client may do everything except manage access.
-    pub fn check_access(
-        &self,
-        principal: Option<&Principal>,
-        needed: Role,
-        namespace: &str,
-    ) -> Result<(), DenialReason> {
+    pub fn check_access(&self, principal: Option<&Principal>, needed: Role, namespace: &str) -> Verdict {
         self.check_role(self.identify(principal)?, needed, namespace)
     }
 
@@ -40,26 +37,18 @@ impl StateMachine {
     #[must_use]
     pub fn may_see_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
         let Some(found) = self.tables.leases().get(&lease).filter(|_| self.is_token_required()) else { return true };
-        match self.identify(principal) {
-            Err(_) => false,
-            Ok(ClientIdentity::Principal(principal_id))
-                if self.tables.owners().lease_owner(lease) == Some(principal_id) =>
-            {
-                true
-            }
-            Ok(principal) => self.check_role(principal, Role::Admin, self.tables.namespace_of(found)).is_ok(),
-        }
+        let Ok(identity) = self.identify(principal) else { return false };
+        matches!(identity, ClientIdentity::Principal(id) if self.tables.owners().lease_owner(lease) == Some(id))
+            || self.check_role(identity, Role::Admin, self.tables.namespace_of(found)).is_ok()
     }
 
     /// Returns whether a principal may read the namespace in which the hold actor `actor` is waiting for the lock
     /// `name`. Returns false if there is no such wait.
     #[must_use]
     pub fn may_see_wait(&self, principal: Option<&Principal>, actor: &str, name: &str) -> bool {
-        let waits =
-            self.tables.actors().get(&(HOLD_ACTOR_SCOPE, actor.into())).map(|found| &found.waits).into_iter().flatten();
-        let claims = waits.filter_map(|waiter| self.tables.waiters().get(waiter)).map(|waiter| &waiter.claim);
-        let mut claims =
-            claims.filter(|claim| claim.locks.iter().any(|requested| requested.lock.name() == name)).peekable();
+        let Some(usage) = self.tables.actors().get(&(HOLD_ACTOR_SCOPE, actor.into())) else { return false };
+        let claims = usage.waits.iter().filter_map(|id| self.tables.waiters().get(id)).map(|waiter| &waiter.claim);
+        let mut claims = claims.filter(|claim| claim.locks.iter().any(|wanted| wanted.lock.name() == name)).peekable();
         claims.peek().is_some()
             && claims.all(|claim| self.check_access(principal, Role::Read, &claim.namespace).is_ok())
     }
@@ -105,7 +94,7 @@ impl StateMachine {
         Ok(self.check_operation(self.identity, &command.operation)?)
     }
 
-    pub(super) fn check_operation(&self, identity: ClientIdentity, operation: &Operation) -> Result<(), DenialReason> {
+    pub(super) fn check_operation(&self, identity: ClientIdentity, operation: &Operation) -> Verdict {
         match operation {
             Operation::Acquire(acquire) => {
                 self.check_role(identity, Role::Use, &acquire.namespace)?;
@@ -126,8 +115,10 @@ impl StateMachine {
             Operation::Hold(hold) => self.check_role(identity, Role::Use, &hold.acquire.namespace),
             Operation::EndHold(end) => self.check_cancel(identity, end.request),
             Operation::ForceRelease(force) => self.check_role(identity, Role::Admin, &force.namespace),
-            Operation::SetLimits(set) => self.check_may_change_limits(identity, set.namespace.as_deref()),
-            Operation::ChangeLimits(change) => self.check_may_change_limits(identity, change.namespace.as_deref()),
+            Operation::SetLimits(SetLimits { namespace, .. })
+            | Operation::ChangeLimits(ChangeLimits { namespace, .. }) => {
+                self.check_role(identity, Role::Admin, namespace.as_deref().unwrap_or("*"))
+            }
             // Each lease is authorized separately, because a node batches the renewals of many calls into one command.
             Operation::Renew(_) | Operation::RenewSeen(_) => Ok(()),
             // `change_access` checks for the cluster secret itself.
@@ -144,11 +135,7 @@ impl StateMachine {
         }
     }
 
-    fn check_may_change_limits(&self, identity: ClientIdentity, namespace: Option<&str>) -> Result<(), DenialReason> {
-        self.check_role(identity, Role::Admin, namespace.unwrap_or("*"))
-    }
-
-    fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Result<(), DenialReason> {
+    fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Verdict {
         let principal_id = match identity {
             ClientIdentity::Anonymous | ClientIdentity::Secret => return Ok(()),
             ClientIdentity::Unauthenticated => return Err(DenialReason::Unnamed),
@@ -168,7 +155,7 @@ impl StateMachine {
         owner: Option<PrincipalId>,
         namespace: &str,
         action: OwnerAction,
-    ) -> Result<(), DenialReason> {
+    ) -> Verdict {
         match (identity, owner) {
             (ClientIdentity::Unauthenticated, None) if action == OwnerAction::RenewOrRelease => Ok(()),
             (ClientIdentity::Principal(identity), Some(owner)) if identity == owner => Ok(()),
@@ -181,12 +168,7 @@ impl StateMachine {
 
     /// Checks that the client may perform `action` on a lease. Succeeds if the lease does not exist, as there is
     /// nothing to protect.
-    pub(super) fn check_lease_owner(
-        &self,
-        identity: ClientIdentity,
-        lease: LeaseId,
-        action: OwnerAction,
-    ) -> Result<(), DenialReason> {
+    pub(super) fn check_lease_owner(&self, identity: ClientIdentity, lease: LeaseId, action: OwnerAction) -> Verdict {
         let Some(found) = self.tables.leases().get(&lease) else { return Ok(()) };
         self.check_owner(identity, self.tables.owners().lease_owner(lease), self.tables.namespace_of(found), action)
     }
@@ -196,7 +178,7 @@ impl StateMachine {
         identity: ClientIdentity,
         token: FencingToken,
         action: OwnerAction,
-    ) -> Result<(), DenialReason> {
+    ) -> Verdict {
         let Some(grant) = self.tables.grants().get(&token) else { return Ok(()) };
         self.check_lease_owner(identity, self.tables.lease_of(grant).key, action)
     }
@@ -207,7 +189,7 @@ impl StateMachine {
             || self.check_lease_owner(self.identity, lease, OwnerAction::RenewOrRelease).is_ok()
     }
 
-    fn check_release(&self, identity: ClientIdentity, release: &Release) -> Result<(), DenialReason> {
+    fn check_release(&self, identity: ClientIdentity, release: &Release) -> Verdict {
         if identity != ClientIdentity::Unauthenticated {
             self.check_role(identity, Role::Use, &release.namespace)?;
         }
@@ -217,34 +199,26 @@ impl StateMachine {
     }
 
     /// Authorizes a cancel. A cancel without a principal comes from a node that is cleaning up after an aborted call.
-    fn check_cancel(&self, identity: ClientIdentity, request: RequestId) -> Result<(), DenialReason> {
+    fn check_cancel(&self, identity: ClientIdentity, request: RequestId) -> Verdict {
         let ClientIdentity::Principal(principal_id) = identity else { return Ok(()) };
         if let Some(lease) = self.granted_lease_of(request) {
             return self.check_lease_owner(identity, lease, OwnerAction::RenewOrRelease);
         }
-        if let Some(RequestState::Waiting { waiter, .. }) =
-            self.tables.requests().get(&request).map(|record| &record.state)
-            && let Some(waiting) = self.tables.waiters().get(waiter)
+        if let Some(record) = self.tables.requests().get(&request)
+            && let RequestState::Waiting { waiter, .. } = record.state
+            && let Some(waiting) = self.tables.waiters().get(&waiter)
         {
-            return self.check_owner(
-                identity,
-                self.tables.owners().waiter_owner(*waiter),
-                &waiting.claim.namespace,
-                OwnerAction::RenewOrRelease,
-            );
+            let owner = self.tables.owners().waiter_owner(waiter);
+            return self.check_owner(identity, owner, &waiting.claim.namespace, OwnerAction::RenewOrRelease);
         }
         // The cancel is recorded under its request id, which consumes capacity.
         self.check_use_in_any_namespace(principal_id)
     }
 
     /// Checks that a principal may acquire locks in at least one namespace.
-    pub(super) fn check_use_in_any_namespace(&self, principal_id: PrincipalId) -> Result<(), DenialReason> {
-        let entry = self.tables.access().expect_entry(principal_id);
-        self.check_role(
-            ClientIdentity::Principal(principal_id),
-            Role::Use,
-            entry.namespaces.first().map_or("*", |pattern| pattern),
-        )
+    pub(super) fn check_use_in_any_namespace(&self, principal_id: PrincipalId) -> Verdict {
+        let pattern = self.tables.access().expect_entry(principal_id).namespaces.first().map_or("*", String::as_str);
+        self.check_role(ClientIdentity::Principal(principal_id), Role::Use, pattern)
     }
 
     /// Returns the principal that will own whatever the current command acquires, or `None` if it will have no owner.

@@ -61,11 +61,8 @@ impl Default for Bounds {
 impl Bounds {
     /// Returns the maximum number of due items that an entry with these commands expires.
     pub(super) fn expiries_max(&self, commands: &[Command], level: u32) -> usize {
-        let upper = if level < LEVEL_REDUCED_ENTRY_WORK {
-            LEGACY_EXPIRIES_WITH_MANY_COMMANDS_MAX
-        } else {
-            EXPIRIES_WITH_MANY_COMMANDS_MAX
-        };
+        let is_legacy = level < LEVEL_REDUCED_ENTRY_WORK;
+        let upper = if is_legacy { LEGACY_EXPIRIES_WITH_MANY_COMMANDS_MAX } else { EXPIRIES_WITH_MANY_COMMANDS_MAX };
         let lower = self.expiries_per_entry_max.min(self.expiries_with_commands_max);
         let counts = commands.iter().map(|command| match &command.operation {
             Operation::Acquire(acquire) => acquire.locks.len().max(1),

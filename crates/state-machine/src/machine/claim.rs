@@ -83,9 +83,7 @@ impl StateMachine {
     /// [`LEVEL_HOLD_ORDER`] was hashed with its locks unsorted.
     pub(super) fn body_matches(&self, existing: &Request, acquire: &Acquire, body: BodyHash) -> bool {
         let is_hold = matches!(acquire.lease, LeaseRequest::Hold { .. });
-        existing
-            .body_hash
-            .is_none_or(|existing| existing == body || (is_hold && existing == self.hold_body_hash(acquire, false)))
+        existing.body_hash.is_none_or(|hash| hash == body || (is_hold && hash == self.hold_body_hash(acquire, false)))
     }
 }
 

@@ -24,10 +24,8 @@ impl StateMachine {
         match (grant.mode, mode) {
             (Mode::Shared, Mode::Exclusive) | (Mode::Exclusive, Mode::Shared) => {}
             (Mode::Permits { .. }, _) => {
-                return Err(invalid(
-                    "locks[0].mode",
-                    "semaphore permits cannot be converted, only shared and exclusive locks",
-                ));
+                let problem = "semaphore permits cannot be converted, only shared and exclusive locks";
+                return Err(invalid("locks[0].mode", problem));
             }
             _ => return Err(invalid("locks[0].mode", "the lock is already held in this mode")),
         }

@@ -19,8 +19,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::tables::keys::{LockKey, WaiterId};
-use crate::tables::rows::HOLD_ACTOR_SCOPE;
-use crate::tables::rows::{Claim, Grant, RequestedLock, Waiter};
+use crate::tables::rows::{Claim, Grant, HOLD_ACTOR_SCOPE, RequestedLock, Waiter};
 use crate::tables::schema::{Actor, Tables};
 use crate::{
     DEADLOCK_CYCLE_MAX, DEADLOCK_STEPS_PER_SEARCH_MAX, DEADLOCK_STEPS_PER_SEARCH_MIN, Deadlock, DeadlockStep,

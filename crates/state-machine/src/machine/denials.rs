@@ -4,7 +4,7 @@ use super::authorization::OwnerAction;
 use super::state::{ClientIdentity, StateMachine};
 use crate::tables::keys::LockKey;
 use crate::tables::rows::RequestState;
-use crate::{Denial, DenialReason, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
+use crate::{Acquire, Denial, DenialReason, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
 
 /// A namespace and a lock name.
 type Target<'a> = (Option<&'a str>, Option<&'a str>);
@@ -18,10 +18,8 @@ impl StateMachine {
             return Ok(());
         }
         let identity = self.identify(principal)?;
-        if let (
-            ClientIdentity::Principal(principal_id),
-            Operation::Renew(_) | Operation::RenewSeen(_) | Operation::CloseLease(_),
-        ) = (identity, operation)
+        if let ClientIdentity::Principal(principal_id) = identity
+            && matches!(operation, Operation::Renew(_) | Operation::RenewSeen(_) | Operation::CloseLease(_))
         {
             self.check_use_in_any_namespace(principal_id)?;
         }
@@ -30,16 +28,14 @@ impl StateMachine {
             self.tables.leases().contains_key(&lease)
                 && self.check_lease_owner(identity, lease, OwnerAction::RenewOrRelease).is_ok()
         };
-        let targets_own_lease = match (identity, operation) {
-            (ClientIdentity::Unauthenticated, Operation::Release(release)) => {
+        let targets_own_lease = match operation {
+            _ if identity != ClientIdentity::Unauthenticated => true,
+            Operation::Release(release) => {
                 release.locks.iter().any(|held| self.tables.grants().contains_key(&held.token))
             }
-            (ClientIdentity::Unauthenticated, Operation::CloseLease(close)) => may_renew_or_release(close.lease),
-            (ClientIdentity::Unauthenticated, Operation::Renew(renew)) => {
+            Operation::CloseLease(close) => may_renew_or_release(close.lease),
+            Operation::Renew(renew) | Operation::RenewSeen(crate::ConditionalRenew { renew, .. }) => {
                 renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
-            }
-            (ClientIdentity::Unauthenticated, Operation::RenewSeen(conditional)) => {
-                conditional.renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
             }
             _ => true,
         };
@@ -70,29 +66,18 @@ impl StateMachine {
 
     /// Describes a denied operation.
     #[must_use]
-    pub fn operation_denial(
-        &self,
-        principal: Option<&Principal>,
-        reason: DenialReason,
-        operation: &Operation,
-    ) -> Denial {
+    pub fn operation_denial(&self, sender: Option<&Principal>, reason: DenialReason, operation: &Operation) -> Denial {
         // A client can send any lock name with a fencing token, so report the grant's actual lock.
         let foreign_grant_target = |token: FencingToken| {
-            self.check_grant_owner(self.identify(principal).ok()?, token, OwnerAction::RenewOrRelease).err()?;
+            self.check_grant_owner(self.identify(sender).ok()?, token, OwnerAction::RenewOrRelease).err()?;
             self.tables.grants().get(&token).map(|grant| lock_target(self.tables.lock_of(grant)))
         };
         let target = match operation {
-            Operation::Acquire(acquire) => {
-                let converted = if let LeaseRequest::Convert { token } = acquire.lease {
-                    foreign_grant_target(token)
-                } else {
-                    None
-                };
-                converted.unwrap_or((Some(&acquire.namespace), acquire.locks.first().map(|lock| &*lock.name)))
-            }
-            Operation::Hold(hold) => {
-                (Some(&*hold.acquire.namespace), hold.acquire.locks.first().map(|lock| &*lock.name))
-            }
+            Operation::Acquire(acquire) => match acquire.lease {
+                LeaseRequest::Convert { token } => foreign_grant_target(token).unwrap_or(acquire_target(acquire)),
+                _ => acquire_target(acquire),
+            },
+            Operation::Hold(hold) => acquire_target(&hold.acquire),
             Operation::Release(release) => {
                 let requested = (Some(&*release.namespace), release.locks.first().map(|lock| &*lock.name));
                 release.locks.iter().find_map(|held| foreign_grant_target(held.token)).unwrap_or(requested)
@@ -109,7 +94,7 @@ impl StateMachine {
             Operation::EndHold(end) => self.request_target(end.request),
             _ => (None, None),
         };
-        self.denial(principal, reason, target)
+        self.denial(sender, reason, target)
     }
 
     fn lease_target(&self, lease: LeaseId) -> Target<'_> {
@@ -127,6 +112,10 @@ impl StateMachine {
         };
         lock.map_or((None, None), lock_target)
     }
+}
+
+fn acquire_target(acquire: &Acquire) -> Target<'_> {
+    (Some(&acquire.namespace), acquire.locks.first().map(|lock| &*lock.name))
 }
 
 fn lock_target(lock: &LockKey) -> Target<'_> {

@@ -13,21 +13,16 @@ use crate::{Acquire, EventKind, LossReason, Outcome, QueueOutcome, Rejection, Wa
 
 impl StateMachine {
     /// Queues the request, unless a queue is full or the wait would close a cycle.
-    pub(super) fn start_wait(
-        &mut self,
-        acquire: &Acquire,
-        claim: Claim,
-        body_hash: BodyHash,
-    ) -> Result<Outcome, Rejection> {
+    pub(super) fn start_wait(&mut self, acquire: &Acquire, claim: Claim, hash: BodyHash) -> Result<Outcome, Rejection> {
         let waiters_max = self.tables.limits(&acquire.namespace).waiters_per_lock_max;
         if self.longest_queue_len(&claim.locks) >= waiters_max {
             let rejection = limit_reached("waiters_per_lock_max", u64::from(waiters_max));
-            return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Rejected(rejection));
+            return self.record_rejection(acquire, Some(hash), RecordedRejection::Rejected(rejection));
         }
         if let Some(deadlock) = self.tables.find_deadlock(&claim, &mut self.deadlock_steps_left) {
-            return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Deadlock(deadlock));
+            return self.record_rejection(acquire, Some(hash), RecordedRejection::Deadlock(deadlock));
         }
-        Ok(self.enqueue(acquire, claim, body_hash))
+        Ok(self.enqueue(acquire, claim, hash))
     }
 
     fn enqueue(&mut self, acquire: &Acquire, mut claim: Claim, body_hash: BodyHash) -> Outcome {
@@ -67,13 +62,9 @@ impl StateMachine {
 
     pub(super) fn emit_queued(&mut self, acquire: &Acquire, waiter: WaiterId) {
         let claim = &self.tables.waiters().get(&waiter).expect("a request that queues has a waiter").claim;
-        let kind = EventKind::Queued {
-            request: acquire.request,
-            attempt: acquire.attempt,
-            locks: acquire.locks.clone(),
-            owner: self.tables.owner_of(claim),
-            lease: self.tables.lease_of_claim(claim),
-        };
+        let locks = acquire.locks.clone();
+        let (owner, lease) = (self.tables.owner_of(claim), self.tables.lease_of_claim(claim));
+        let kind = EventKind::Queued { request: acquire.request, attempt: acquire.attempt, locks, owner, lease };
         let namespace = claim.namespace.clone();
         self.emit(namespace, kind);
     }

@@ -59,10 +59,9 @@ impl StateMachine {
     }
 
     pub(super) fn expire_grant_if_due(&mut self, token: FencingToken) {
-        if self.is_nothing_due() {
-            return;
-        }
-        if let Some(grant) = self.tables.grants().get(&token) {
+        if !self.is_nothing_due()
+            && let Some(grant) = self.tables.grants().get(&token)
+        {
             self.expire_lease_if_due(self.tables.lease_of(grant).key);
         }
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::state::StateMachine;
 use crate::containers::slots::SlotId;
-use crate::containers::token_list::TokenList;
 use crate::tables::change_tracker::{BodyHash, DirtyState};
 use crate::tables::owners::PrincipalId;
 use crate::tables::rows::{Claim, Grant, GrantSlots, Lease, RenewalState, Request, RequestState, RequestedLock};
@@ -15,13 +14,8 @@ use crate::{
 
 impl StateMachine {
     /// Records the principal that owns a lease created by an acquire. A session already has an owner.
-    pub(super) fn record_lease_owner(
-        &mut self,
-        lease_request: LeaseRequest,
-        lease: LeaseId,
-        owner: Option<PrincipalId>,
-    ) {
-        if let (Some(owner), LeaseRequest::Own { .. } | LeaseRequest::Hold { .. }) = (owner, lease_request) {
+    pub(super) fn record_lease_owner(&mut self, request: LeaseRequest, lease: LeaseId, owner: Option<PrincipalId>) {
+        if let (Some(owner), LeaseRequest::Own { .. } | LeaseRequest::Hold { .. }) = (owner, request) {
             self.tables.set_lease_owner(lease, owner);
         }
     }
@@ -73,59 +67,29 @@ impl StateMachine {
             self.tables.insert_grant(token, &requested.lock, grant);
         }
         let granted = self.grant_outcome(lease, grants);
-        self.emit_granted(claim.namespace, claim.request, attempt, &granted, claim.owner);
+        let kind = EventKind::Granted { request: claim.request, attempt, granted: granted.clone(), owner: claim.owner };
+        self.emit(claim.namespace, kind);
         granted
     }
 
     /// Marks a request as granted and returns the slot of its record.
-    pub(super) fn record_grant(
-        &mut self,
-        claim: &Claim,
-        attempt: Attempt,
-        body_hash: Option<BodyHash>,
-        first_token: FencingToken,
-    ) -> SlotId {
+    fn record_grant(&mut self, claim: &Claim, attempt: Attempt, hash: Option<BodyHash>, first: FencingToken) -> SlotId {
         let lock_count = u32::try_from(claim.locks.len()).expect("the locks of an acquire are bounded by a u32");
         let converted = claim.converted_token().is_some();
+        let live_grant_count = lock_count;
         let state =
-            RequestState::Granted { first_token, lock_count, converted, live_grant_count: lock_count, resent: false };
-        self.tables.upsert_granted_request(claim.request, Request::new(attempt, body_hash, state), &claim.extras)
+            RequestState::Granted { first_token: first, lock_count, converted, live_grant_count, resent: false };
+        self.tables.upsert_granted_request(claim.request, Request::new(attempt, hash, state), &claim.extras)
     }
 
-    pub(super) fn emit_granted(
-        &mut self,
-        namespace: Arc<str>,
-        request: RequestId,
-        attempt: Attempt,
-        granted: &GrantOutcome,
-        owner: Arc<str>,
-    ) {
-        self.emit(namespace, EventKind::Granted { request, attempt, granted: granted.clone(), owner });
-    }
-
-    /// Creates a lease for the grants of one request. Its initial deadline is capped at `deadline_max`.
-    fn create_lease(
-        &mut self,
-        claim: &Claim,
-        ttl_ms: u64,
-        deadline_max: Option<LogTime>,
-        renewal_state: RenewalState,
-    ) -> SlotId {
+    /// Creates a lease for the grants of one request. Its initial deadline is capped at `latest`.
+    fn create_lease(&mut self, claim: &Claim, ttl_ms: u64, latest: Option<LogTime>, renewal: RenewalState) -> SlotId {
         let deadline = self.now().plus_ms(ttl_ms);
         let id = LeaseId(u128::from(self.tables.header().next_lease));
         self.tables.header_mut().next_lease += 1;
-        let lease = Lease {
-            namespace: self.tables.find_or_insert_namespace(&claim.namespace),
-            ttl_ms,
-            deadline: deadline_max.map_or(deadline, |deadline_max| deadline_max.min(deadline)),
-            renewal_state,
-            forced_releases: 0,
-            session: None,
-            grants: TokenList::None,
-            indexed_deadline: LogTime(0),
-            dirty_state: DirtyState::default(),
-        };
-        self.tables.insert_lease(id, lease)
+        let namespace = self.tables.find_or_insert_namespace(&claim.namespace);
+        let deadline = latest.map_or(deadline, |latest| latest.min(deadline));
+        self.tables.insert_lease(id, Lease::new(namespace, ttl_ms, deadline, renewal))
     }
 
     /// Returns the grants that a request still holds, with the current remaining TTL.
@@ -171,14 +135,9 @@ impl StateMachine {
             ..old
         };
         let name = lock.name().to_owned();
-        let kind = EventKind::Converted {
-            name: name.clone(),
-            replaced,
-            token,
-            mode: grant.mode,
-            lease: self.tables.lease_of(&grant).key,
-            owner: grant.owner.clone(),
-        };
+        let lease = self.tables.lease_of(&grant).key;
+        let owner = grant.owner.clone();
+        let kind = EventKind::Converted { name: name.clone(), replaced, token, mode: grant.mode, lease, owner };
         self.emit(claim.namespace.clone(), kind);
         // A downgrade may unblock waiters.
         self.freed_locks.insert(lock.clone());
@@ -186,7 +145,8 @@ impl StateMachine {
         let converted = GrantedLock { name, mode: grant.mode, token };
         self.tables.insert_grant(token, &lock, grant);
         let granted = self.grant_outcome(lease, [converted].into());
-        self.emit_granted(claim.namespace.clone(), claim.request, attempt, &granted, owner);
+        let kind = EventKind::Granted { request: claim.request, attempt, granted: granted.clone(), owner };
+        self.emit(claim.namespace.clone(), kind);
         granted
     }
 }

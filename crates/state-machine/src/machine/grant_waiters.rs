@@ -83,12 +83,13 @@ impl StateMachine {
             return;
         }
         let entry = self.tables.header().applied.map_or(0, |entry| entry.index);
+        let max = self.bounds.expiry_checks_per_lock_max;
         for requested in requested {
             if self.side_effects_left > 0 {
                 self.expire_delay_if_due(&requested.lock);
             }
             let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
-            for token in lock.holders_to_check(entry, self.bounds.expiry_checks_per_lock_max) {
+            for token in lock.holders_to_check(entry, max) {
                 if self.side_effects_left > 0 {
                     self.expire_grant_if_due(token);
                 }
@@ -97,11 +98,7 @@ impl StateMachine {
             // pending upgrade always matters, because it blocks another upgrade.
             let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
             let upgrade = lock.pending_upgrade();
-            let queued = if lock.excludes(requested.mode) {
-                Vec::new()
-            } else {
-                lock.waiters_to_check(entry, self.bounds.expiry_checks_per_lock_max)
-            };
+            let queued = if lock.excludes(requested.mode) { Vec::new() } else { lock.waiters_to_check(entry, max) };
             for waiter in upgrade.into_iter().chain(queued) {
                 // Check a pending upgrade regardless of the budget, because it causes a second upgrade to be rejected.
                 if self.side_effects_left > 0 || upgrade == Some(waiter) {

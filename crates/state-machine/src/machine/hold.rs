@@ -141,11 +141,8 @@ impl StateMachine {
         let reason = (reason != LossReason::Released).then_some(reason);
         // An unknown id may belong to a hold that expired long ago.
         let is_unknown = body_hash.is_none() && self.level() >= LEVEL_HOLD_ORDER;
-        Ok(Outcome::Released(vec![ReleaseOutcome {
-            released: reason.is_none() && !is_unknown,
-            reason,
-            still_held: false,
-        }]))
+        let released = reason.is_none() && !is_unknown;
+        Ok(Outcome::Released(vec![ReleaseOutcome { released, reason, still_held: false }]))
     }
 
     /// Records the end of a hold under `FINAL_ATTEMPT`.

@@ -24,12 +24,8 @@ impl LongestLeaseScan {
     /// Starts a scan of `state` without reading any rows yet.
     #[must_use]
     pub fn new(state: &StateMachine) -> Self {
-        Self {
-            limits_version: Arc::clone(state.tables.limits_version()),
-            next_waiter_chunk: 0,
-            next_lease_chunk: 0,
-            longest_ms: 0,
-        }
+        let limits_version = Arc::clone(state.tables.limits_version());
+        Self { limits_version, next_waiter_chunk: 0, next_lease_chunk: 0, longest_ms: 0 }
     }
 
     /// Scans the next chunk. Returns false if no chunks remain.

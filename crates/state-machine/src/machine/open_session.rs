@@ -1,8 +1,7 @@
 use super::state::StateMachine;
-use crate::containers::token_list::TokenList;
-use crate::tables::change_tracker::{DirtyState, salted_body_hash};
+use crate::tables::change_tracker::salted_body_hash;
 use crate::tables::rows::{Lease, RenewalState, Session};
-use crate::{EventKind, LogTime, OpenSession, OpenSessionOutcome, Outcome, Rejection, codec};
+use crate::{EventKind, OpenSession, OpenSessionOutcome, Outcome, Rejection, codec};
 use crate::{validate, validate::invalid, validate::limit_reached};
 
 impl StateMachine {
@@ -37,24 +36,16 @@ impl StateMachine {
         }
         let now = self.now();
         let namespace = self.tables.intern_namespace(&open.namespace);
-        let lease = Lease {
-            namespace: self.tables.find_or_insert_namespace(&namespace),
-            ttl_ms: open.ttl_ms,
-            deadline: now.plus_ms(open.ttl_ms),
-            renewal_state: RenewalState::CONFIRMED,
-            forced_releases: 0,
-            session: Some(Box::new(Session {
-                owner: open.owner.as_str().into(),
-                metadata: open.metadata.as_str().into(),
-                since: now,
-                body_hash,
-                waits: std::collections::BTreeSet::new(),
-                queued_lock_count: 0,
-            })),
-            grants: TokenList::None,
-            indexed_deadline: LogTime(0),
-            dirty_state: DirtyState::default(),
-        };
+        let slot = self.tables.find_or_insert_namespace(&namespace);
+        let mut lease = Lease::new(slot, open.ttl_ms, now.plus_ms(open.ttl_ms), RenewalState::CONFIRMED);
+        lease.session = Some(Box::new(Session {
+            owner: open.owner.as_str().into(),
+            metadata: open.metadata.as_str().into(),
+            since: now,
+            body_hash,
+            waits: std::collections::BTreeSet::new(),
+            queued_lock_count: 0,
+        }));
         self.tables.insert_lease(session, lease);
         if let Some(principal_id) = self.acquiring_principal() {
             self.tables.set_lease_owner(session, principal_id);

@@ -70,27 +70,23 @@ impl StateMachine {
     /// Like `take_changes`, but defers sorting so that it does not block access to the state.
     pub fn take_unsorted_changes(&mut self) -> UnsortedChanges {
         let rows = self.tables.take_changed_rows();
-        UnsortedChanges {
-            header: self.tables.header_row(),
-            rows,
-            applied: self.applied(),
-            newest_event: self.newest_event,
-            stored_bytes: self.stored_bytes(),
-        }
+        let header = self.tables.header_row();
+        let stored_bytes = self.stored_bytes();
+        UnsortedChanges { header, rows, applied: self.applied(), newest_event: self.newest_event, stored_bytes }
     }
 
     /// Returns the number of rows changed since the last [`Self::take_changes`], excluding the header and rows that
     /// were both inserted and deleted in that time. Cheap to call.
     #[must_use]
     pub fn changed_row_count(&self) -> usize {
-        self.tables.changed_row_count()
+        self.tables.tracker().changed_row_count()
     }
 
     /// Returns the approximate size of the rows in a checkpoint or snapshot, in bytes. Cheap to call. Excludes changes
     /// since the last [`Self::take_changes`] or [`Self::state_hash`].
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
-        self.tables.stored_bytes()
+        self.tables.tracker().total_bytes()
     }
 
     /// Returns all rows in snapshot order, header first.

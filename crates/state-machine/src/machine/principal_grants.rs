@@ -12,12 +12,8 @@ impl StateMachine {
     #[must_use]
     pub fn principal_tokens_in_chunk(&self, principal: &str, chunk_index: usize) -> Option<Vec<FencingToken>> {
         let principal_id = self.principal_id(principal).ok()?;
-        let owned = self
-            .tables
-            .owners()
-            .leases
-            .iter_chunk(chunk_index)?
-            .filter(|(_, owner)| owner.principal_id == principal_id);
+        let owners = self.tables.owners().leases.iter_chunk(chunk_index)?;
+        let owned = owners.filter(|(_, owner)| owner.principal_id == principal_id);
         let leases = owned.filter_map(|(lease, _)| self.tables.leases().get(lease));
         Some(leases.flat_map(|lease| lease.grants.as_slice()).copied().collect())
     }

@@ -59,12 +59,7 @@ impl StateMachine {
         held
     }
 
-    pub(super) fn describe_holders(
-        &self,
-        acquire: &Acquire,
-        requested: &[RequestedLock],
-        holders_max: usize,
-    ) -> HeldOutcome {
+    pub(super) fn describe_holders(&self, acquire: &Acquire, requested: &[RequestedLock], max: usize) -> HeldOutcome {
         let requester_lease = self.tables.lease_of_lease_request(acquire.lease);
         let blocked = |requested: &&RequestedLock| {
             self.tables.locks().get(&requested.lock).is_some_and(|lock| !lock.admits_new_request(requested.mode))
@@ -73,7 +68,7 @@ impl StateMachine {
         let lock = self.tables.locks().get(key);
         let tokens = lock.map_or(&[][..], |lock| lock.holders());
         let waiters = lock.map_or(0, |lock| lock.waiter_count());
-        let holders = tokens.iter().take(holders_max).filter_map(|token| self.holder_view(*token));
+        let holders = tokens.iter().take(max).filter_map(|token| self.holder_view(*token));
         HeldOutcome {
             name: key.name().to_owned(),
             holders: holders.map(|holder| HolderView { principal: String::new(), ..holder }).collect(),

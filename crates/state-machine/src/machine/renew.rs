@@ -46,10 +46,8 @@ impl StateMachine {
     }
 
     /// Like `renew`, but an exact renewal has no effect if the lease's renewal count no longer matches `seen`.
-    pub(super) fn renew_conditionally(
-        &mut self,
-        ConditionalRenew { renew, seen }: &ConditionalRenew,
-    ) -> Result<Outcome, Rejection> {
+    pub(super) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Result<Outcome, Rejection> {
+        let ConditionalRenew { renew, seen } = command;
         if seen.len() != renew.leases.len() {
             return Err(invalid("seen", format!("has {} entries for {} leases", seen.len(), renew.leases.len())));
         }

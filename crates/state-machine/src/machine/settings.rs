@@ -46,10 +46,8 @@ impl StateMachine {
                 if !overrides.is_empty() {
                     self.check_override_capacity(namespace)?;
                 }
-                self.tables.set_limit_overrides(
-                    namespace,
-                    (!overrides.is_empty()).then_some(LimitOverrides::Partial(overrides)),
-                );
+                let overrides = (!overrides.is_empty()).then_some(LimitOverrides::Partial(overrides));
+                self.tables.set_limit_overrides(namespace, overrides);
             }
         }
         self.tables.bump_limits_version();

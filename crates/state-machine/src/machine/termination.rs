@@ -63,15 +63,10 @@ impl StateMachine {
         let (token, grant) = (row.key, &row.value);
         let (slots, lock) = (grant.slots, self.tables.lock_of(grant).clone());
         let has_waiters = self.tables.locks().lock_at(slots.lock).waiter_count() > 0;
-        let kind = EventKind::Lost {
-            name: lock.name().to_owned(),
-            token,
-            mode: grant.mode,
-            lease: self.tables.lease_of(grant).key,
-            owner: grant.owner.clone(),
-            reason,
-            note: note.to_owned(),
-        };
+        let name = lock.name().to_owned();
+        let lease = self.tables.lease_of(grant).key;
+        let owner = grant.owner.clone();
+        let kind = EventKind::Lost { name, token, mode: grant.mode, lease, owner, reason, note: note.to_owned() };
         let upgrade = if has_waiters { self.tables.upgrade_of(token) } else { None };
         self.emit(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)).clone(), kind);
         if let Some(upgrade) = upgrade {

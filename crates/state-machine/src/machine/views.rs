@@ -66,13 +66,12 @@ impl StateMachine {
     pub fn holder_summary(&self, namespace: &str, name: &str) -> HolderSummary {
         let key = LockKey::new(namespace, name);
         let Some(lock) = self.tables.locks().get(&key) else { return HolderSummary::Free };
+        let non_exclusive = |holders| HolderSummary::NonExclusive { holders };
         match lock.holders() {
             [] if lock.is_delayed() => HolderSummary::Delayed { left_ms: self.delay_left_ms(&key) },
             [] => HolderSummary::Free,
-            [token] => self
-                .exclusive_holder(*token)
-                .map_or(HolderSummary::NonExclusive { holders: 1 }, HolderSummary::Exclusive),
-            holders => HolderSummary::NonExclusive { holders: holders.len() },
+            [token] => self.exclusive_holder(*token).map_or(non_exclusive(1), HolderSummary::Exclusive),
+            holders => non_exclusive(holders.len()),
         }
     }
 
@@ -104,12 +103,8 @@ impl StateMachine {
             Some(after) if after >= first => Bound::Excluded(after),
             _ => Bound::Included(first.clone()),
         };
-        self.tables
-            .locks()
-            .range(from.as_ref(), &first)
-            .take(max)
-            .map(|(key, lock)| self.lock_view(key, Some(lock), LISTED_MAX))
-            .collect()
+        let locks = self.tables.locks().range(from.as_ref(), &first).take(max);
+        locks.map(|(key, lock)| self.lock_view(key, Some(lock), LISTED_MAX)).collect()
     }
 
     /// Returns the remaining TTL of a lease, in ms of log time.
@@ -235,12 +230,8 @@ impl StateMachine {
     }
 
     fn loss_view(&self, loss: &LossRecord) -> LossView {
-        LossView {
-            token: loss.token,
-            reason: loss.reason,
-            note: loss.note.as_deref().unwrap_or_default().to_owned(),
-            ago_ms: loss.at.ms_until(self.now()),
-        }
+        let note = loss.note.as_deref().unwrap_or_default().to_owned();
+        LossView { token: loss.token, reason: loss.reason, note, ago_ms: loss.at.ms_until(self.now()) }
     }
 
     fn lock_view(&self, key: &LockKey, lock: Option<&Lock>, listed_max: usize) -> LockView {
@@ -259,26 +250,23 @@ impl StateMachine {
 
     fn waiter_views(&self, lock: &Lock, max: usize) -> Vec<WaiterView> {
         let found = lock.waiters().filter_map(|(id, mode)| self.tables.waiters().get(&id).map(|waiter| (waiter, mode)));
-        (1..)
-            .zip(found)
-            .take(max)
-            .map(|(position, (waiter, mode))| {
-                let claim = &waiter.claim;
-                let held = claim.converted_token().and_then(|token| self.tables.grants().get(&token));
-                WaiterView {
-                    position,
-                    request: claim.request,
-                    owner: self.tables.owner_of(claim).to_string(),
-                    mode,
-                    waited_ms: waiter.since.ms_until(self.now()),
-                    left_ms: self.now().ms_until(waiter.deadline),
-                    lease: self.tables.lease_of_claim(claim),
-                    actor: claim.extras.actor().unwrap_or_default().to_owned(),
-                    metadata: held.map_or(&claim.extras, |grant| &grant.extras).metadata.clone(),
-                    converted_token: claim.converted_token(),
-                }
-            })
-            .collect()
+        let view = |(position, (waiter, mode)): (u32, (&Waiter, Mode))| {
+            let claim = &waiter.claim;
+            let held = claim.converted_token().and_then(|token| self.tables.grants().get(&token));
+            WaiterView {
+                position,
+                request: claim.request,
+                owner: self.tables.owner_of(claim).to_string(),
+                mode,
+                waited_ms: waiter.since.ms_until(self.now()),
+                left_ms: self.now().ms_until(waiter.deadline),
+                lease: self.tables.lease_of_claim(claim),
+                actor: claim.extras.actor().unwrap_or_default().to_owned(),
+                metadata: held.map_or(&claim.extras, |grant| &grant.extras).metadata.clone(),
+                converted_token: claim.converted_token(),
+            }
+        };
+        (1..).zip(found).take(max).map(view).collect()
     }
 
     /// Returns the queue position and deadline of a waiter.

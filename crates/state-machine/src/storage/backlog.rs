@@ -121,11 +121,8 @@ impl Backlog {
         let exclusive = self.read_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
         state.lists_being_read = state.change_lists.len();
-        (
-            BacklogReadGuard { backlog: self, _exclusive: exclusive },
-            state.base.clone(),
-            MergedChanges::new(&state.change_lists),
-        )
+        let guard = BacklogReadGuard { backlog: self, _exclusive: exclusive };
+        (guard, state.base.clone(), MergedChanges::new(&state.change_lists))
     }
 }
 

@@ -17,16 +17,13 @@ pub(super) struct BoundedBatch<'a> {
 
 impl<'a> BoundedBatch<'a> {
     pub(super) fn new(store: &'a dyn RowStore) -> Self {
-        Self::with_limits(store, REPLACE_BATCH_ROWS, REPLACE_BATCH_BYTES)
+        let batch = RowBatch::default();
+        Self { store, batch, bytes: 0, rows_max: REPLACE_BATCH_ROWS, bytes_max: REPLACE_BATCH_BYTES }
     }
 
     /// Creates a single unbounded batch, which is applied atomically.
     pub(super) fn atomic(store: &'a dyn RowStore) -> Self {
-        Self::with_limits(store, usize::MAX, usize::MAX)
-    }
-
-    fn with_limits(store: &'a dyn RowStore, rows_max: usize, bytes_max: usize) -> Self {
-        Self { store, batch: RowBatch::default(), bytes: 0, rows_max, bytes_max }
+        Self { rows_max: usize::MAX, bytes_max: usize::MAX, ..Self::new(store) }
     }
 
     /// Removes the row if `value` is `None`.

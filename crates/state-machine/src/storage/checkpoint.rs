@@ -24,7 +24,10 @@ use super::pages::{IntoPages, Page};
 use super::sled_store::{SledStore, io_error};
 use super::snapshot_format::{StoredSnapshotHeader, assert_row_size};
 use super::{CheckpointError, RowScan, RowStore, SnapshotError, SnapshotFile};
-use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHeader, StateMachine, codec, decode_header};
+use crate::{
+    Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHeader, StateMachine, codec, decode_header,
+    page_position,
+};
 
 /// Maximum number of rows that are written atomically.
 pub(super) const ATOMIC_WRITE_ROWS_MAX: usize = 50_000;
@@ -40,6 +43,9 @@ const KEY_REPLACING: &[u8] = b"m/replacing";
 /// The revision of the newest event, and the last applied entry at the time it was written. Older builds update the
 /// rows without updating this key, so the value is valid only for that entry.
 const KEY_NEWEST_EVENT: &[u8] = b"m/newest-event";
+
+/// An encoded key and value.
+type RawRow = (Vec<u8>, Vec<u8>);
 
 /// A handle to the checkpoint's sled directory. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -176,11 +182,10 @@ impl Checkpoint {
         let mut current_page: Option<(Vec<u8>, Page)> = None;
         for row in changes.rows {
             assert_row_size(&row.key, row.value.as_deref().unwrap_or_default());
-            let position = Page::locate(&row.key);
+            let position = page_position(&row.key);
             // Rows arrive in key order, so the rows of a page are consecutive.
-            if let Some((key, page)) =
-                current_page.take_if(|(key, _)| position.as_ref().is_none_or(|position| *key != position.0))
-            {
+            let page_key = position.as_ref().map(|(key, _)| key);
+            if let Some((key, page)) = current_page.take_if(|(key, _)| page_key != Some(key)) {
                 batch.insert_or_remove(row_key(&key), page.encode())?;
             }
             match position {
@@ -283,10 +288,7 @@ impl Checkpoint {
     ///
     /// # Panics
     /// Panics if the rows are not in key order or are too large for a snapshot.
-    pub fn replace<I>(&self, rows: I) -> Result<(), CheckpointError>
-    where
-        I: IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
-    {
+    pub fn replace(&self, rows: impl IntoIterator<Item = RawRow>) -> Result<(), CheckpointError> {
         self.replace_all(rows.into_iter().map(Ok::<_, CheckpointError>))
     }
 
@@ -347,19 +349,15 @@ impl Checkpoint {
     }
 
     pub(super) fn load_rows(&self) -> Result<CheckpointRows<'_>, CheckpointError> {
-        Ok(CheckpointRows {
-            checkpoint: self,
-            scan: self.inner.store.scan(&[ROW_PREFIX])?,
-            page_rows: Vec::new().into_iter(),
-        })
+        let scan = self.inner.store.scan(&[ROW_PREFIX])?;
+        Ok(CheckpointRows { checkpoint: self, scan, page_rows: Vec::new().into_iter() })
     }
 
     /// Replaces all rows with `rows` and drops the backlog.
-    pub(super) fn replace_all<I, E>(&self, rows: I) -> Result<(), E>
-    where
-        I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
-        E: From<CheckpointError>,
-    {
+    pub(super) fn replace_all<E: From<CheckpointError>>(
+        &self,
+        rows: impl Iterator<Item = Result<RawRow, E>>,
+    ) -> Result<(), E> {
         let _guard = self.inner.gate.write();
         self.overwrite(rows)?;
         self.inner.backlog.reset(None);
@@ -368,11 +366,7 @@ impl Checkpoint {
 
     /// Replaces all rows. The caller must hold the gate's write guard. Unchanged rows are skipped, because a lagging
     /// follower already has most rows of the snapshot it receives.
-    fn overwrite<I, E>(&self, rows: I) -> Result<(), E>
-    where
-        I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
-        E: From<CheckpointError>,
-    {
+    fn overwrite<E: From<CheckpointError>>(&self, rows: impl Iterator<Item = Result<RawRow, E>>) -> Result<(), E> {
         let store = &*self.inner.store;
         self.begin_replacing()?;
 
@@ -393,14 +387,12 @@ impl Checkpoint {
                 batch.remove(old_key)?;
                 next_old = old.next().transpose()?;
             }
-            match next_old.take_if(|(old_key, _)| *old_key == key) {
-                Some((_, old_value)) => {
-                    if old_value != value {
-                        batch.insert(key, value)?;
-                    }
-                    next_old = old.next().transpose()?;
-                }
-                None => batch.insert(key, value)?,
+            let existing = next_old.take_if(|(old_key, _)| *old_key == key);
+            if existing.as_ref().is_none_or(|(_, old_value)| *old_value != value) {
+                batch.insert(key, value)?;
+            }
+            if existing.is_some() {
+                next_old = old.next().transpose()?;
             }
         }
         while let Some((old_key, _)) = next_old {
@@ -439,11 +431,11 @@ pub(super) struct CheckpointRows<'a> {
     checkpoint: &'a Checkpoint,
     scan: RowScan<'a>,
     /// Remaining rows of the most recently read page.
-    page_rows: std::vec::IntoIter<(Vec<u8>, Vec<u8>)>,
+    page_rows: std::vec::IntoIter<RawRow>,
 }
 
 impl Iterator for CheckpointRows<'_> {
-    type Item = Result<(Vec<u8>, Vec<u8>), CheckpointError>;
+    type Item = Result<RawRow, CheckpointError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -455,7 +447,7 @@ impl Iterator for CheckpointRows<'_> {
                 Err(error) => return Some(Err(error)),
             };
             key.remove(0);
-            if Page::locate(&key).is_none() {
+            if page_position(&key).is_none() {
                 return Some(Ok((key, value)));
             }
             match Page::decode(&value).and_then(|page| page.into_rows(&key)) {
@@ -467,8 +459,5 @@ impl Iterator for CheckpointRows<'_> {
 }
 
 fn row_key(key: &[u8]) -> Vec<u8> {
-    let mut row = Vec::with_capacity(1 + key.len());
-    row.push(ROW_PREFIX);
-    row.extend_from_slice(key);
-    row
+    [[ROW_PREFIX].as_slice(), key].concat()
 }

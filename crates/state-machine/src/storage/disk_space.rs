@@ -10,7 +10,7 @@
 use std::fs::File;
 use std::io;
 
-use rustix::fs::{StatVfs, fstatvfs};
+use rustix::fs::fstatvfs;
 
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 /// Caps the reserve at the disk size divided by this number.
@@ -22,30 +22,21 @@ const RESERVE_FILE_DIVISOR: u64 = 8;
 /// Fails with [`io::ErrorKind::StorageFull`] if free space is below the reserve. `written` is the current size of the
 /// file.
 pub(super) fn check_reserve(file: &File, written: u64) -> io::Result<()> {
-    match fstatvfs(file) {
-        Ok(disk)
-            if !is_reserve_free(
-                disk.f_bavail.saturating_mul(disk.f_frsize),
-                disk.f_blocks.saturating_mul(disk.f_frsize),
-                written,
-            ) =>
-        {
-            let problem = "the remaining disk space is reserved for the Raft log";
-            Err(io::Error::new(io::ErrorKind::StorageFull, problem))
-        }
-        // Some file systems do not report free space.
-        _ => Ok(()),
+    // Some file systems do not report free space.
+    let Ok(disk) = fstatvfs(file) else { return Ok(()) };
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    if is_reserve_free(bytes(disk.f_bavail), bytes(disk.f_blocks), written) {
+        return Ok(());
     }
+    Err(io::Error::new(io::ErrorKind::StorageFull, "the remaining disk space is reserved for the Raft log"))
 }
 
 /// Returns whether the file's disk has space for the Raft log's reserve plus a copy of `bytes` bytes of rows, which can
 /// occupy twice that size.
 pub(super) fn has_space_for_copy(file: &File, bytes: u64) -> bool {
+    let Ok(disk) = fstatvfs(file) else { return false };
     // Some file systems do not report free space.
-    let free = |disk: StatVfs| {
-        disk.f_blocks == 0 || disk.f_bavail.saturating_mul(disk.f_frsize) >= 2 * bytes + RESERVE_BYTES_MAX
-    };
-    fstatvfs(file).is_ok_and(free)
+    disk.f_blocks == 0 || disk.f_bavail.saturating_mul(disk.f_frsize) >= 2 * bytes + RESERVE_BYTES_MAX
 }
 
 fn is_reserve_free(free: u64, size: u64, written: u64) -> bool {

@@ -54,10 +54,8 @@ pub fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Makes the directory entry of `path` durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync_dir(parent),
-        _ => sync_dir(Path::new(".")),
-    }
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    sync_dir(parent.unwrap_or(Path::new(".")))
 }
 
 /// Makes the entries of a directory durable.
@@ -115,21 +113,14 @@ pub fn read_record(path: &Path, magic: [u8; 8], version: u8) -> Result<Option<Ve
     if content.len() < magic.len() && magic.starts_with(&content) {
         return Err(corrupt(format!("truncated after {} bytes", content.len())));
     }
-    let Some(rest) = content.strip_prefix(&magic) else {
-        return Err(RecordError::BadMagic { path: path.to_owned() });
-    };
-    let Some((&found, rest)) = rest.split_first() else {
-        return Err(corrupt("truncated after the magic number".to_owned()));
-    };
+    let rest = content.strip_prefix(&magic).ok_or_else(|| RecordError::BadMagic { path: path.to_owned() })?;
+    let (&found, rest) = rest.split_first().ok_or_else(|| corrupt("truncated after the magic number".to_owned()))?;
     if found != version {
         return Err(RecordError::Version { path: path.to_owned(), found, supported: version });
     }
-    let Some((length, rest)) = rest.split_first_chunk::<4>() else {
-        return Err(corrupt("truncated header".to_owned()));
-    };
-    let Some((crc, payload)) = rest.split_first_chunk::<4>() else {
-        return Err(corrupt("truncated header".to_owned()));
-    };
+    let truncated = || corrupt("truncated header".to_owned());
+    let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
+    let (crc, payload) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
     let length = u32::from_le_bytes(*length) as usize;
     if length != payload.len() {
         return Err(corrupt(format!("length mismatch: expected {length} bytes, got {}", payload.len())));

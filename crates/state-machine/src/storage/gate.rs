@@ -45,10 +45,8 @@ impl Gate {
     /// Acquires write access, waiting for all pins and any other writer.
     pub(super) fn write(&self) -> GateWriteGuard<'_> {
         let is_blocked = |state: &mut GateState| state.writing || state.pins > 0;
-        let (mut state, timeout) = self
-            .changed
-            .wait_timeout_while(self.state(), Duration::from_millis(PIN_MS_MAX), is_blocked)
-            .unwrap_or_else(PoisonError::into_inner);
+        let waited = self.changed.wait_timeout_while(self.state(), Duration::from_millis(PIN_MS_MAX), is_blocked);
+        let (mut state, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
         if timeout.timed_out() {
             state.writer_overdue = state.pins > 0;
             state = self.changed.wait_while(state, is_blocked).unwrap_or_else(PoisonError::into_inner);
@@ -69,10 +67,8 @@ impl Gate {
 
     /// Waits until there are no pins. Returns false on timeout.
     pub(super) fn wait_until_unpinned(&self, timeout: Duration) -> bool {
-        let (state, _) = self
-            .changed
-            .wait_timeout_while(self.state(), timeout, |state| state.pins > 0)
-            .unwrap_or_else(PoisonError::into_inner);
+        let waited = self.changed.wait_timeout_while(self.state(), timeout, |state| state.pins > 0);
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.pins == 0
     }
 

@@ -2,7 +2,6 @@
 
 use std::cmp::Ordering;
 use std::mem::swap;
-use std::path::PathBuf;
 
 use super::backlog::BaseSnapshot;
 use super::checkpoint::CheckpointRows;
@@ -105,7 +104,7 @@ impl<'a> MergedRows<'a> {
 }
 
 fn into_corrupt_error(error: SnapshotError) -> SnapshotError {
-    let corrupt = |path: PathBuf, problem| SnapshotError::Corrupt { path, problem };
+    let corrupt = |path, problem| SnapshotError::Corrupt { path, problem };
     match error {
         SnapshotError::Io { path, source } => corrupt(path, source.to_string()),
         SnapshotError::Version { path, found, .. } => corrupt(path, format!("unexpected format version {found}")),

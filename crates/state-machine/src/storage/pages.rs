@@ -11,11 +11,6 @@ use crate::{ROWS_PER_PAGE, page_position};
 pub(super) struct Page(Vec<(u8, Vec<u8>)>);
 
 impl Page {
-    /// Returns the key of a row's page and the row's position in it, or `None` if the row is stored under its own key.
-    pub(super) fn locate(row_key: &[u8]) -> Option<(Vec<u8>, u8)> {
-        page_position(row_key)
-    }
-
     /// Sets the row at `position`, or removes it if `value` is `None`.
     pub(super) fn set(&mut self, position: u8, value: Option<Vec<u8>>) {
         match (self.0.binary_search_by_key(&position, |row| row.0), value) {
@@ -54,7 +49,7 @@ impl Page {
 
     /// Returns the rows in key order, given the page's `key`. Returns `None` if the key or a row position is invalid.
     pub(super) fn into_rows(self, key: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
-        let (_, 0) = Page::locate(key)? else { return None };
+        let (_, 0) = page_position(key)? else { return None };
         let row = |(position, value): (u8, Vec<u8>)| {
             let mut row_key = key.to_vec();
             *row_key.last_mut().filter(|_| position < ROWS_PER_PAGE)? += position;
@@ -84,11 +79,8 @@ impl<I> IntoPages<I> {
     }
 }
 
-impl<I, E> Iterator for IntoPages<I>
-where
-    I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
-{
-    type Item = Result<(Vec<u8>, Vec<u8>), E>;
+impl<I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>, E> Iterator for IntoPages<I> {
+    type Item = I::Item;
 
     fn next(&mut self) -> Option<Self::Item> {
         if let Some(unpaged_row) = self.pending_row.take() {
@@ -100,7 +92,7 @@ where
                 Some(Err(error)) => return Some(Err(error)),
                 Some(Ok(row)) => row,
             };
-            let Some((page_key, position)) = Page::locate(&key) else {
+            let Some((page_key, position)) = page_position(&key) else {
                 let Some(closed) = self.finish_page() else { return Some(Ok((key, value))) };
                 self.pending_row = Some((key, value));
                 return Some(Ok(closed));
@@ -174,7 +166,7 @@ mod tests {
             prop_assert!(stored.is_sorted_by(|one, next| one.0 < next.0), "in the order of keys");
             let mut out = Vec::new();
             for (key, value) in stored {
-                match Page::locate(&key) {
+                match page_position(&key) {
                     Some(_) => out.extend(Page::decode(&value).unwrap().into_rows(&key).unwrap()),
                     None => out.push((key, value)),
                 }

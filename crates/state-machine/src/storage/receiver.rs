@@ -34,15 +34,11 @@ impl SnapshotReceiver {
     pub fn write_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
         let before = self.received_bytes;
         self.received_bytes += chunk.len() as u64;
-        let written = failpoint!("receive::chunk::before").and_then(|()| self.file.write_all(chunk));
+        let mut written = failpoint!("receive::chunk::before").and_then(|()| self.file.write_all(chunk));
         let intervals = |bytes: u64| bytes / SPACE_CHECK_INTERVAL_BYTES;
-        let written = written.and_then(|()| {
-            if intervals(self.received_bytes) > intervals(before) {
-                disk_space::check_reserve(self.file.get_ref(), self.received_bytes)
-            } else {
-                Ok(())
-            }
-        });
+        if written.is_ok() && intervals(self.received_bytes) > intervals(before) {
+            written = disk_space::check_reserve(self.file.get_ref(), self.received_bytes);
+        }
         written.and_then(|()| failpoint!("receive::chunk::after")).map_err(io_error(self.temporary.path()))
     }
 

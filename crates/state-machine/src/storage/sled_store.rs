@@ -151,19 +151,15 @@ impl SledStore {
         }
         let opened = self.db();
         let db = &opened.as_ref().expect("a folder that is not replaced is open").db;
-        match catch_unwind(AssertUnwindSafe(|| work(db))) {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(source)) => {
-                if matches!(source, sled::Error::Io(_)) {
-                    self.broken.store(true, Ordering::Release);
-                }
-                Err(CheckpointError::Sled { path: self.dir.clone(), source })
-            }
-            Err(panic) => {
-                self.broken.store(true, Ordering::Release);
-                Err(panic_error(&self.dir, panic.as_ref()))
-            }
+        let error = match catch_unwind(AssertUnwindSafe(|| work(db))) {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(source)) => CheckpointError::Sled { path: self.dir.clone(), source },
+            Err(panic) => panic_error(&self.dir, panic.as_ref()),
+        };
+        if matches!(error, CheckpointError::Panicked { .. }) || error.as_io_error().is_some() {
+            self.broken.store(true, Ordering::Release);
         }
+        Err(error)
     }
 
     fn write_buffer(&self) -> MutexGuard<'_, WriteBuffer> {
@@ -373,10 +369,7 @@ pub(super) fn io_error(dir: &Path, error: io::Error) -> CheckpointError {
 }
 
 fn panic_error(dir: &Path, panic: &(dyn std::any::Any + Send)) -> CheckpointError {
-    let message = panic
-        .downcast_ref::<String>()
-        .cloned()
-        .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
-        .unwrap_or_else(|| "a panic without a message".to_owned());
+    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+    let message = text.unwrap_or("a panic without a message").to_owned();
     CheckpointError::Panicked { path: dir.to_owned(), message }
 }

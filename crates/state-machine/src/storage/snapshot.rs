@@ -112,8 +112,8 @@ impl SnapshotFile {
         let (mut reader, header) = SnapshotReader::open(path)?;
         let (mut key, mut value) = (Vec::new(), Vec::new());
         while reader.read_row(&mut key, &mut value)? {}
-        let header = header.with_row_count(reader.rows());
-        Ok(Self { path: path.to_owned(), header, bytes: reader.bytes(), temporary: None })
+        let header = header.with_row_count(reader.rows);
+        Ok(Self { path: path.to_owned(), header, bytes: reader.bytes, temporary: None })
     }
 
     /// Returns the newest valid snapshot in `dir`, if any, and removes files left by interrupted writes.
@@ -223,10 +223,9 @@ impl SnapshotFile {
 
     fn open_and_check_position(expected: SnapshotPosition, path: &Path) -> Result<Self, SnapshotError> {
         let snapshot = Self::open(path)?;
-        let found = position(snapshot.header.last_entry);
-        if found != expected {
-            let problem =
-                format!("its last log entry (index {}, term {}) does not match its file name", found.0, found.1);
+        let (index, term) = position(snapshot.header.last_entry);
+        if (index, term) != expected {
+            let problem = format!("its last log entry (index {index}, term {term}) does not match its file name");
             return Err(SnapshotError::Corrupt { path: path.to_owned(), problem });
         }
         Ok(snapshot)

@@ -57,11 +57,8 @@ pub(super) struct StoredSnapshotHeader {
 
 impl StoredSnapshotHeader {
     pub(super) fn from_state(state: &StateMachine) -> Self {
-        Self {
-            cluster: state.cluster(),
-            last_entry: state.applied(),
-            membership: state.membership().map(|(entry, encoded)| (entry, encoded.to_vec())),
-        }
+        let membership = state.membership().map(|(entry, encoded)| (entry, encoded.to_vec()));
+        Self { cluster: state.cluster(), last_entry: state.applied(), membership }
     }
 
     pub(super) fn with_row_count(self, row_count: u64) -> SnapshotHeader {
@@ -101,14 +98,11 @@ impl SnapshotWriter {
         let mut writer =
             Self { file, buffer, crc, rows: 0, last_key, bytes: 0, space_checked_at: 0, unsynced_bytes: 0 };
         let header = codec::encode(header);
-        assert!(
-            header.len() <= HEADER_BYTES_MAX,
-            "a snapshot header of {} bytes exceeds {HEADER_BYTES_MAX}",
-            header.len()
-        );
+        let length = header.len();
+        assert!(length <= HEADER_BYTES_MAX, "a snapshot header of {length} bytes exceeds {HEADER_BYTES_MAX}");
         writer.write_bytes(&MAGIC)?;
         writer.write_bytes(&[VERSION])?;
-        writer.write_bytes(&(header.len() as u32).to_le_bytes())?;
+        writer.write_bytes(&(length as u32).to_le_bytes())?;
         writer.write_bytes(&header)?;
         Ok(writer)
     }
@@ -181,9 +175,11 @@ pub(super) struct SnapshotReader {
     path: PathBuf,
     file: BufReader<Arc<File>>,
     crc: crc32fast::Hasher,
-    rows: u64,
+    /// Number of rows read so far.
+    pub(super) rows: u64,
     last_key: Vec<u8>,
-    bytes: u64,
+    /// Number of bytes read so far.
+    pub(super) bytes: u64,
 }
 
 impl SnapshotReader {
@@ -197,14 +193,8 @@ impl SnapshotReader {
     pub(super) fn from_file(path: &Path, mut file: Arc<File>) -> Result<(Self, StoredSnapshotHeader), SnapshotError> {
         file.rewind().map_err(|source| SnapshotError::Io { path: path.to_owned(), source })?;
         let file = BufReader::with_capacity(BUFFER_BYTES, file);
-        let mut reader = Self {
-            path: path.to_owned(),
-            file,
-            crc: crc32fast::Hasher::new(),
-            rows: 0,
-            last_key: Vec::new(),
-            bytes: 0,
-        };
+        let crc = crc32fast::Hasher::new();
+        let mut reader = Self { path: path.to_owned(), file, crc, rows: 0, last_key: Vec::new(), bytes: 0 };
         let magic = reader.read_array::<8>("its magic number")?;
         if magic != MAGIC {
             return Err(reader.corrupt_error("bad magic number".to_owned()));
@@ -280,16 +270,6 @@ impl SnapshotReader {
             }
             read.map(|found| found.then_some((key, value))).transpose()
         })
-    }
-
-    /// Returns the number of rows read so far.
-    pub(super) fn rows(&self) -> u64 {
-        self.rows
-    }
-
-    /// Returns the number of bytes read so far.
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
     }
 
     pub(super) fn corrupt_error(&self, problem: String) -> SnapshotError {

@@ -110,10 +110,8 @@ impl AccessTable {
     /// Adds a row read from a checkpoint or snapshot.
     pub(super) fn restore(&mut self, principal_id: PrincipalId, entry: AccessEntry) -> Result<(), RestoreError> {
         if principal_id == 0 || !self.is_valid_new_entry(&entry) {
-            return Err(inconsistent(format!(
-                "principal {principal_id} ({:?}) has a duplicate name, an invalid number or invalid tokens",
-                entry.name
-            )));
+            let problem = "has a duplicate name, an invalid number or invalid tokens";
+            return Err(inconsistent(format!("principal {principal_id} ({:?}) {problem}", entry.name)));
         }
         self.add_to_indexes(principal_id, &entry);
         self.entries.insert(principal_id, PrincipalRow { entry, dirty_state: DirtyState::default() });
@@ -132,13 +130,10 @@ impl AccessTable {
 
     /// Increments the version and sets whether a token is required. Returns the new version.
     pub(super) fn record_change(&mut self, required: bool, tracker: &mut ChangeTracker) -> PrincipalId {
-        let new = || AccessSettings {
-            dirty_state: tracker.record_insert(RowKey::AccessSettings),
-            ..AccessSettings::default()
-        };
+        let key = || RowKey::AccessSettings;
+        let new = || AccessSettings { dirty_state: tracker.record_insert(key()), ..AccessSettings::default() };
         let settings = self.settings.get_or_insert_with(new);
-        settings.dirty_state =
-            tracker.record_update(settings.dirty_state, || RowKey::AccessSettings, || codec::encode(&*settings));
+        settings.dirty_state = tracker.record_update(settings.dirty_state, key, || codec::encode(&*settings));
         settings.token_required = required;
         settings.version += 1;
         settings.version
@@ -147,24 +142,21 @@ impl AccessTable {
     pub(super) fn add(&mut self, entry: AccessEntry, tracker: &mut ChangeTracker) {
         let principal_id = self.record_change(self.is_token_required(), tracker);
         self.add_to_indexes(principal_id, &entry);
-        self.entries.insert(
-            principal_id,
-            PrincipalRow { entry, dirty_state: tracker.record_insert(RowKey::Principal(principal_id)) },
-        );
+        let dirty_state = tracker.record_insert(RowKey::Principal(principal_id));
+        self.entries.insert(principal_id, PrincipalRow { entry, dirty_state });
     }
 
     /// Replaces an entry with one of the same name, or removes it if `new` is `None`.
-    pub(super) fn replace(&mut self, principal_id: PrincipalId, new: Option<AccessEntry>, tracker: &mut ChangeTracker) {
+    pub(super) fn replace(&mut self, id: PrincipalId, new: Option<AccessEntry>, tracker: &mut ChangeTracker) {
         self.record_change(self.is_token_required(), tracker);
         let PrincipalRow { entry: old, dirty_state } =
-            self.entries.remove(&principal_id).expect("a caller that changes is known");
+            self.entries.remove(&id).expect("a caller that changes is known");
         self.by_name.remove(&old.name);
-        self.by_token.retain(|_, owner| *owner != principal_id);
+        self.by_token.retain(|_, owner| *owner != id);
         self.bytes -= entry_bytes(&old.name, &old.namespaces);
-        let (key, before) = (|| RowKey::Principal(principal_id), || codec::encode(&old));
+        let (key, before) = (|| RowKey::Principal(id), || codec::encode(&old));
         let Some(entry) = new else { return tracker.record_removal(dirty_state, key, before) };
-        self.add_to_indexes(principal_id, &entry);
-        self.entries
-            .insert(principal_id, PrincipalRow { entry, dirty_state: tracker.record_update(dirty_state, key, before) });
+        self.add_to_indexes(id, &entry);
+        self.entries.insert(id, PrincipalRow { entry, dirty_state: tracker.record_update(dirty_state, key, before) });
     }
 }

@@ -32,16 +32,12 @@ pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
 /// Nonzero so that `Option<BodyHash>` needs no extra space.
 pub(crate) type BodyHash = NonZeroU64;
 
-/// Hashes the body of an acquire. The hash is stored in rows, so the algorithm must never change.
-pub(super) fn body_hash(body: &[u8]) -> BodyHash {
-    let hash = sip::SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1).hash(body);
-    BodyHash::new(hash).unwrap_or(BodyHash::MIN)
-}
-
-/// Like `body_hash`, but includes the principal, so that only the same principal can retry the request.
+/// Hashes the body of an acquire together with its principal, so that only the same principal can retry the request.
+/// The hash is stored in rows, so the algorithm must never change.
 pub(crate) fn salted_body_hash(mut body: Vec<u8>, principal_id: Option<u64>) -> BodyHash {
     principal_id.into_iter().for_each(|principal_id| body.extend_from_slice(&principal_id.to_le_bytes()));
-    body_hash(&body)
+    let hash = sip::SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1).hash(&body);
+    BodyHash::new(hash).unwrap_or(BodyHash::MIN)
 }
 
 /// The tracking state of a row. The default means unchanged since the checkpoint. Otherwise it is either [`DIRTY_BIT`]

@@ -65,11 +65,8 @@ impl Tables {
     pub(crate) fn upsert_instance(&mut self, client: u64, low_water_mark: u64, until: LogTime) -> u64 {
         if let Some(slot) = self.find_instance(client) {
             let instance = &mut self.instances.row_mut(slot).value;
-            instance.dirty_state = self.tracker.record_update(
-                instance.dirty_state,
-                || RowKey::Instance(client),
-                || tail::encode(instance),
-            );
+            let key = || RowKey::Instance(client);
+            instance.dirty_state = self.tracker.record_update(instance.dirty_state, key, || tail::encode(instance));
             let before = instance.low_water_mark;
             instance.low_water_mark = before.max(low_water_mark);
             // `until` only increases, so the deadline index is updated lazily when the old deadline is reached.

@@ -120,11 +120,11 @@ impl DeadlineIndex {
     pub(crate) fn first(&self) -> Option<(LogTime, ExpiryItem)> {
         let earliest = self.earliest()?;
         // Non-session leases sort first, because sessions have higher IDs.
-        let item =
-            self.non_session_leases.first_at(earliest).map(|number| ExpiryItem::Lease(0, number)).or_else(|| {
-                let request = self.requests.first_at(earliest).map(ExpiryItem::Request);
-                request.into_iter().chain(self.others.first_at(earliest)).min()
-            });
+        let lease = self.non_session_leases.first_at(earliest).map(|number| ExpiryItem::Lease(0, number));
+        let item = lease.or_else(|| {
+            let request = self.requests.first_at(earliest).map(ExpiryItem::Request);
+            request.into_iter().chain(self.others.first_at(earliest)).min()
+        });
         Some((earliest, item.expect("there is no time without items")))
     }
 }

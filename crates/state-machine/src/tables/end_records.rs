@@ -52,11 +52,8 @@ impl Tables {
 
     fn track_loss_removal(&mut self, row: Option<(LockKey, LossRecord)>) {
         if let Some(row @ (_, loss)) = &row {
-            self.tracker.record_removal(
-                loss.dirty_state,
-                || RowKey::Loss(SequenceNumber(loss.sequence)),
-                || tail::encode(row),
-            );
+            let key = || RowKey::Loss(SequenceNumber(loss.sequence));
+            self.tracker.record_removal(loss.dirty_state, key, || tail::encode(row));
         }
     }
 

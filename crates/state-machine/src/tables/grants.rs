@@ -12,7 +12,7 @@ use crate::{FencingToken, LeaseId};
 impl Tables {
     /// Returns the lock table's copy of the key, if any, to share its allocation.
     pub(crate) fn intern_lock(&self, lock: LockKey) -> LockKey {
-        self.locks.interned_name(&lock).cloned().unwrap_or(lock)
+        self.locks.find(&lock).map_or(lock, |slot| self.locks.name_at(slot).clone())
     }
 
     pub(crate) fn lock_of(&self, grant: &Grant) -> &LockKey {

@@ -61,16 +61,11 @@ impl LeaseEnds {
     pub(super) fn insert(&mut self, lease: LeaseId, end: LeaseEnd, tracker: &mut ChangeTracker) {
         self.sequences.insert_new(lease, SequenceNumber(end.sequence));
         let key = end.sequence / SEQUENCES_PER_CHUNK;
-        match self.chunks.entry(key) {
-            Entry::Vacant(chunk) => {
-                chunk.insert(LeaseEndChunk::new(lease, end)).dirty_state = tracker.record_insert(RowKey::LeaseEnds(key))
-            }
-            Entry::Occupied(mut chunk) => {
-                let LeaseEndChunk { ends, dirty_state } = chunk.get_mut();
-                *dirty_state = tracker.record_update(*dirty_state, || RowKey::LeaseEnds(key), || codec::encode(ends));
-                ends.push_back((lease, end));
-            }
-        }
+        let row_key = || RowKey::LeaseEnds(key);
+        let new = || LeaseEndChunk { ends: VecDeque::new(), dirty_state: tracker.record_insert(row_key()) };
+        let LeaseEndChunk { ends, dirty_state } = self.chunks.entry(key).or_insert_with(new);
+        *dirty_state = tracker.record_update(*dirty_state, row_key, || codec::encode(ends));
+        ends.push_back((lease, end));
     }
 
     /// Removes the record of a lease, if any.
@@ -114,11 +109,5 @@ impl LeaseEnds {
             self.chunks.entry(chunk).or_default().ends.push_back((*lease, *end));
         }
         Ok(())
-    }
-}
-
-impl LeaseEndChunk {
-    fn new(lease: LeaseId, end: LeaseEnd) -> Self {
-        Self { ends: VecDeque::from([(lease, end)]), dirty_state: DirtyState::default() }
     }
 }

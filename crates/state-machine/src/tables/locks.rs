@@ -62,11 +62,6 @@ impl Locks {
         &self.by_name.row(slot).key
     }
 
-    /// Returns this table's copy of the key, to share its allocation.
-    pub(super) fn interned_name(&self, name: &LockKey) -> Option<&LockKey> {
-        self.find(name).map(|slot| self.name_at(slot))
-    }
-
     /// Updates a lock, inserting it first if necessary. `update` must not leave the lock idle.
     pub(super) fn update_or_insert(&mut self, name: &LockKey, update: impl FnOnce(&mut Lock)) -> SlotId {
         let added_names = &mut self.added_names;
@@ -130,20 +125,17 @@ impl Locks {
             Bound::Excluded(last) => name > last,
             Bound::Unbounded => true,
         };
-        let mut added_names: Vec<&LockKey> =
-            self.added_names.iter().filter(|name| has_prefix(name) && after(name)).collect();
-        added_names.sort_unstable();
-        added_names.dedup();
-        let mut added_names = added_names
-            .into_iter()
-            .filter(|name| self.by_name.get(name).is_some_and(|entry| !entry.is_sorted))
-            .peekable();
-        let ordered =
-            self.sorted_names.range::<LockKey, _>((from, Bound::Unbounded)).take_while(move |name| has_prefix(name));
-        let mut ordered = ordered.filter(|name| self.by_name.get(name).is_some_and(|entry| entry.is_sorted)).peekable();
-        std::iter::from_fn(move || match (added_names.peek(), ordered.peek()) {
-            (Some(one), Some(other)) if *one < *other => added_names.next(),
-            (Some(_), None) => added_names.next(),
+        let is_sorted = |name: &LockKey| self.by_name.get(name).map(|entry| entry.is_sorted);
+        let mut added: Vec<_> = self.added_names.iter().filter(|name| has_prefix(name) && after(name)).collect();
+        added.sort_unstable();
+        added.dedup();
+        let mut added = added.into_iter().filter(move |name| is_sorted(name) == Some(false)).peekable();
+        let ordered = self.sorted_names.range::<LockKey, _>((from, Bound::Unbounded));
+        let ordered = ordered.take_while(move |name| has_prefix(name));
+        let mut ordered = ordered.filter(move |name| is_sorted(name) == Some(true)).peekable();
+        std::iter::from_fn(move || match (added.peek(), ordered.peek()) {
+            (Some(one), Some(other)) if *one < *other => added.next(),
+            (Some(_), None) => added.next(),
             _ => ordered.next(),
         })
         .filter_map(|name| self.get(name).map(|lock| (name, lock)))

@@ -80,11 +80,8 @@ impl Losses {
     }
 
     /// Adds a row read from a checkpoint or snapshot.
-    pub(super) fn restore(
-        &mut self,
-        sequence: SequenceNumber,
-        (lock, loss): (LockKey, LossRecord),
-    ) -> Result<(), RestoreError> {
+    pub(super) fn restore(&mut self, sequence: SequenceNumber, row: (LockKey, LossRecord)) -> Result<(), RestoreError> {
+        let (lock, loss) = row;
         let is_duplicate = self.by_lock.contains_key(&lock) || self.by_token.contains_key(&loss.token);
         if is_duplicate || loss.sequence != sequence.0 {
             return Err(inconsistent(format!("loss record {} is duplicated or misnumbered", sequence.0)));

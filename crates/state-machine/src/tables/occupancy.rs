@@ -55,11 +55,8 @@ impl Occupancy {
     }
 
     pub(super) fn plus(self, other: Self) -> Self {
-        Self {
-            exclusive: self.exclusive + other.exclusive,
-            shared: self.shared + other.shared,
-            permits: self.permits + other.permits,
-        }
+        let Self { exclusive, shared, permits } = other;
+        Self { exclusive: self.exclusive + exclusive, shared: self.shared + shared, permits: self.permits + permits }
     }
 
     pub(crate) fn remove(&mut self, mode: Mode) {

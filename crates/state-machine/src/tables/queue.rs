@@ -145,11 +145,8 @@ impl LockQueue {
     }
 
     fn expiry_scan_for(&mut self, entry_index: u64) -> ExpiryScan {
-        if self.expiry_scan.entry_index == entry_index {
-            self.expiry_scan
-        } else {
-            ExpiryScan { entry_index, ..ExpiryScan::default() }
-        }
+        let is_current = self.expiry_scan.entry_index == entry_index;
+        if is_current { self.expiry_scan } else { ExpiryScan { entry_index, ..ExpiryScan::default() } }
     }
 
     fn remove_holder(&mut self, token: FencingToken) {
@@ -274,18 +271,14 @@ impl Lock {
         let remaining = max.saturating_sub(expiry_scan.checked_waiter_count);
         let new: Vec<_> = queue.waiters.range(unchecked).take(remaining).map(|(waiter, _)| *waiter).collect();
         let checked_waiter_count = expiry_scan.checked_waiter_count + new.len();
-        queue.expiry_scan = ExpiryScan {
-            last_waiter: new.last().copied().or(expiry_scan.last_waiter),
-            checked_waiter_count,
-            ..expiry_scan
-        };
+        let last_waiter = new.last().copied().or(expiry_scan.last_waiter);
+        queue.expiry_scan = ExpiryScan { last_waiter, checked_waiter_count, ..expiry_scan };
         new
     }
 
     /// Iterates over the waiters ahead of `waiter`, in queue order.
     pub(crate) fn waiters_ahead_of(&self, waiter: WaiterId) -> impl Iterator<Item = (WaiterId, Mode)> + '_ {
-        let first =
-            self.pending_upgrade().filter(|upgrade| *upgrade != waiter).map(|upgrade| (upgrade, Mode::Exclusive));
+        let first = self.pending_upgrade().filter(|id| *id != waiter).map(|id| (id, Mode::Exclusive));
         let is_upgrade = self.pending_upgrade() == Some(waiter);
         let queued = self.as_queue().into_iter().flat_map(move |queue| queue.waiters.range(..waiter));
         let queued = queued.map(|(other, queued)| (*other, queued.mode));
@@ -423,9 +416,8 @@ impl Lock {
         {
             waiters.range(..=last).for_each(|(waiter, queued)| wake(waiter, queued));
         }
-        for (waiter, queued) in
-            waiters.range((unblocked.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
-        {
+        let blocked = (unblocked.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        for (waiter, queued) in waiters.range(blocked) {
             if !unblocked.try_extend(*waiter, queued.mode, *occupancy) {
                 break;
             }

@@ -5,11 +5,10 @@ use super::deadlines::ExpiryItem;
 use super::details::Extras;
 use super::keys::WaiterId;
 use super::restore_error::{RestoreError, inconsistent};
-use super::rows::{Claim, Grant, GrantSlots, Lease, Request, RequestState};
+use super::rows::{Claim, Grant, GrantSlots, Lease, RequestState};
 use super::schema::Tables;
 use super::stored_rows::{StoredGrant, StoredLease};
-use crate::containers::token_list::TokenList;
-use crate::{FencingToken, LeaseId, LeaseRequest, LogTime, Mode};
+use crate::{FencingToken, LeaseId, LeaseRequest, Mode};
 
 /// A decoded grant that has not been inserted yet.
 pub(crate) type RestoredGrant = (FencingToken, StoredGrant);
@@ -31,21 +30,9 @@ impl Tables {
     /// Adds a lease without indexing it.
     pub(super) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
         let StoredLease { namespace, ttl_ms, deadline, renewal_state, forced_releases, session } = lease;
-        let (session, dirty_state) = (session.map(|session| Box::new(session.into_owned())), DirtyState::default());
-        let (grants, indexed_deadline) = (TokenList::None, LogTime(0));
-        let namespace = self.find_or_insert_namespace(&namespace);
-        let lease = Lease {
-            namespace,
-            ttl_ms,
-            deadline,
-            renewal_state,
-            forced_releases,
-            session,
-            grants,
-            indexed_deadline,
-            dirty_state,
-        };
-        self.leases.insert_new(id, lease);
+        let session = session.map(|session| Box::new(session.into_owned()));
+        let lease = Lease::new(self.find_or_insert_namespace(&namespace), ttl_ms, deadline, renewal_state);
+        self.leases.insert_new(id, Lease { forced_releases, session, ..lease });
     }
 
     fn rebuild_leases(&mut self) -> Result<(), RestoreError> {
@@ -96,9 +83,8 @@ impl Tables {
         for (token, grant) in grants {
             let lease = self.leases.find(&grant.lease);
             let lease = lease.ok_or_else(|| inconsistent(format!("grant {token} refers to a missing lease")))?;
-            ensure(**self.namespace_of(self.leases.value_at(lease)) == *grant.lock.namespace(), || {
-                format!("grant {token} is outside its lease's namespace")
-            })?;
+            let is_inside = **self.namespace_of(self.leases.value_at(lease)) == *grant.lock.namespace();
+            ensure(is_inside, || format!("grant {token} is outside its lease's namespace"))?;
             let admitted = self.locks.get(&grant.lock).is_none_or(|lock| lock.occupancy().admits(grant.mode));
             ensure(admitted, || format!("grant {token} conflicts with another grant on {:?}", grant.lock))?;
             let request_mismatch = || inconsistent(format!("grant {token} does not match its request"));
@@ -142,10 +128,8 @@ impl Tables {
             ensure(id.0 < self.header.next_waiter, || format!("waiter {} has an unallocated number", id.0))?;
             let mut waiter = self.waiters.remove(&id).expect("the id comes from this table");
             self.intern_claim(&mut waiter.claim);
-            let waits = matches!(
-                self.requests.get(&waiter.claim.request),
-                Some(Request { state: RequestState::Waiting { waiter, .. }, .. }) if *waiter == id
-            );
+            let state = self.requests.get(&waiter.claim.request).map(|request| &request.state);
+            let waits = matches!(state, Some(RequestState::Waiting { waiter, .. }) if *waiter == id);
             ensure(waits && !waiter.claim.locks.is_empty(), || format!("waiter {} does not match its request", id.0))?;
             self.check_claim_references(&waiter.claim)
                 .map_err(|message| inconsistent(format!("waiter {}: {message}", id.0)))?;
@@ -209,15 +193,11 @@ impl Tables {
         let released = self.released_tokens.0.iter();
         for (place, token) in released.flat_map(|(key, row)| row.set_bits(key.row).map(|n| (*key, FencingToken(n)))) {
             let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);
-            ensure(ended && place.period <= self.retention_period(), || {
-                format!("token {token} is marked released, but has not ended")
-            })?;
+            let is_valid = ended && place.period <= self.retention_period();
+            ensure(is_valid, || format!("token {token} is marked released, but has not ended"))?;
         }
-        let last = self.lease_ends.newest_sequence();
-        ensure(last.is_none_or(|last| last < next), || {
-            format!("lease end record {} has an unallocated number", last.unwrap_or_default())
-        })?;
-        Ok(())
+        let Some(last) = self.lease_ends.newest_sequence() else { return Ok(()) };
+        ensure(last < next, || format!("lease end record {last} has an unallocated number"))
     }
 
     fn check_owners(&self) -> Result<(), RestoreError> {

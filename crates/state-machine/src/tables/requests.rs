@@ -6,9 +6,11 @@ use crate::containers::slots::{SlotId, Slots};
 use crate::containers::small_map::SmallMap;
 use crate::containers::table::{Row, Table};
 
+type RequestRow = Row<RequestId, Request>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    rows: Slots<Row<RequestId, Request>>,
+    rows: Slots<RequestRow>,
     len: usize,
     /// Each client's requests, keyed by counter.
     by_client: Table<u64, SmallMap<u64, SlotId>>,
@@ -46,11 +48,11 @@ impl Requests {
         self.by_client.value_at(self.find_client(id.client)?).get(id.counter)
     }
 
-    pub(crate) fn row(&self, slot: SlotId) -> &Row<RequestId, Request> {
+    pub(crate) fn row(&self, slot: SlotId) -> &RequestRow {
         self.rows.get(slot)
     }
 
-    pub(super) fn row_mut(&mut self, slot: SlotId) -> &mut Row<RequestId, Request> {
+    pub(super) fn row_mut(&mut self, slot: SlotId) -> &mut RequestRow {
         self.rows.get_mut(slot)
     }
 
@@ -64,7 +66,7 @@ impl Requests {
         slot
     }
 
-    pub(super) fn remove_at(&mut self, slot: SlotId) -> Row<RequestId, Request> {
+    pub(super) fn remove_at(&mut self, slot: SlotId) -> RequestRow {
         let row = self.rows.remove(slot);
         self.len -= 1;
         let found = self.find_client(row.key.client).expect("a known request is among its client's");
@@ -82,10 +84,7 @@ impl Requests {
     }
 
     /// Iterates over all requests of the clients that match `client_filter`.
-    pub(crate) fn iter_for_clients(
-        &self,
-        client_filter: impl Fn(u64) -> bool,
-    ) -> impl Iterator<Item = &Row<RequestId, Request>> {
+    pub(crate) fn iter_for_clients(&self, client_filter: impl Fn(u64) -> bool) -> impl Iterator<Item = &RequestRow> {
         let clients = self.by_client.iter_unordered().filter(move |(client, _)| client_filter(**client));
         clients.flat_map(|(_, counters)| counters.values_in_range(0, u64::MAX)).map(|slot| self.row(slot))
     }

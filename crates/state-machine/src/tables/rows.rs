@@ -80,6 +80,21 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
+    /// Creates a lease that is not a session and has no grants yet.
+    pub(crate) fn new(namespace: SlotId, ttl_ms: u64, deadline: LogTime, renewal_state: RenewalState) -> Self {
+        Self {
+            namespace,
+            ttl_ms,
+            deadline,
+            renewal_state,
+            forced_releases: 0,
+            session: None,
+            grants: TokenList::None,
+            indexed_deadline: LogTime(0),
+            dirty_state: DirtyState::default(),
+        }
+    }
+
     /// Returns the lease ID that scopes the actors of this lease's grants. `id` is this lease's ID.
     pub(crate) fn actor_scope(&self, id: LeaseId) -> LeaseId {
         if self.renewal_state.is_hold() { HOLD_ACTOR_SCOPE } else { id }
@@ -261,6 +276,15 @@ pub(crate) enum RequestState {
 }
 
 impl RequestState {
+    pub(crate) fn ended(reason: LossReason, token: Option<FencingToken>, until: LogTime) -> Self {
+        Self::Ended { reason, token: token.and_then(|token| NonZeroToken::new(token.0)), until }
+    }
+
+    /// Returns whether the request is waiting or holds locks.
+    pub(crate) fn is_live(&self) -> bool {
+        matches!(self, Self::Waiting { .. } | Self::Granted { .. })
+    }
+
     /// Returns this state with the [`Request::was_resent`] flag set to `value`.
     pub(crate) fn resent(mut self, value: bool) -> Self {
         if let Self::Waiting { resent, .. } | Self::Granted { resent, .. } = &mut self {
@@ -304,17 +328,6 @@ impl Request {
                 Some(*until)
             }
         }
-    }
-}
-
-impl RequestState {
-    pub(crate) fn ended(reason: LossReason, token: Option<FencingToken>, until: LogTime) -> Self {
-        Self::Ended { reason, token: token.and_then(|token| NonZeroToken::new(token.0)), until }
-    }
-
-    /// Returns whether the request is waiting or holds locks.
-    pub(crate) fn is_live(&self) -> bool {
-        matches!(self, Self::Waiting { .. } | Self::Granted { .. })
     }
 }
 

@@ -113,6 +113,7 @@ impl Tables {
         session_count: usize,
         actors: BTreeMap<Actor, ActorUsage>,
         limits_version: Arc<()>,
+        tracker: ChangeTracker,
     }
 
     /// The header is re-encoded for every hash, so changes to it need not be tracked.
@@ -154,10 +155,9 @@ impl Tables {
 
     /// Returns the slot of a namespace, inserting it if necessary. The caller must then add a lease to it.
     pub(crate) fn find_or_insert_namespace(&mut self, name: &Arc<str>) -> SlotId {
-        let slot =
+        self.last_namespace =
             self.find_namespace(name).unwrap_or_else(|| self.namespaces.insert_new(name.clone(), Namespace::default()));
-        self.last_namespace = slot;
-        slot
+        self.last_namespace
     }
 
     pub(crate) fn namespace_of(&self, lease: &Lease) -> &Arc<str> {

@@ -75,9 +75,8 @@ impl Tables {
         namespace: Arc<str>,
         overrides: LimitOverrides,
     ) -> Result<(), RestoreError> {
-        if matches!(&overrides, LimitOverrides::Partial(overrides) if overrides.is_empty())
-            || self.limit_overrides.contains_key(&namespace)
-        {
+        let is_empty = matches!(&overrides, LimitOverrides::Partial(overrides) if overrides.is_empty());
+        if is_empty || self.limit_overrides.contains_key(&namespace) {
             return Err(inconsistent(format!("the limits of namespace {namespace:?} are empty or duplicated")));
         }
         self.limit_overrides.insert_new(namespace, LimitOverridesRow { overrides, dirty_state: DirtyState::default() });

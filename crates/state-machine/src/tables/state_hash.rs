@@ -7,8 +7,7 @@
 use super::change_tracker::{self, ChangedRows, DirtyRow, DirtyState};
 use super::keys::{HEADER_KEY, RowKey};
 use super::schema::Tables;
-use crate::codec;
-use crate::codec::tail;
+use crate::codec::{self, tail};
 
 /// Maximum number of dirty rows waiting to be encoded. Encoding this many takes about 10 ms.
 const DIRTY_ROWS_MAX: usize = 8_192;
@@ -23,10 +22,7 @@ impl Tables {
                 (overrides.row_key(namespace.clone()) == *key).then(|| overrides.encode())
             }
             RowKey::Lease(lease) => self.leases.get(lease).map(|lease| lease.encode(&self.namespaces)),
-            RowKey::Grant(token) => {
-                let grant = self.grants.get(token);
-                grant.map(|grant| grant.encode(&self.locks, &self.leases, &self.requests))
-            }
+            RowKey::Grant(token) => Some(self.grants.get(token)?.encode(&self.locks, &self.leases, &self.requests)),
             RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
             RowKey::Request(id) => self.requests.get(id).map(|request| request.encode(self.shared_details.get(id))),
             RowKey::Instance(client) => self.instances.get(client).map(tail::encode),
@@ -38,10 +34,8 @@ impl Tables {
             RowKey::RestoreRecord => self.restore_record.as_ref().map(tail::encode),
             RowKey::Principal(principal_id) => self.access.get(*principal_id).map(codec::encode),
             RowKey::AccessSettings => self.access.settings.as_ref().map(codec::encode),
-            RowKey::LeaseOwner(lease) => self.owners.leases.get(lease).map(|owner| codec::encode(&owner.principal_id)),
-            RowKey::WaiterOwner(waiter) => {
-                self.owners.waiters.get(waiter).map(|owner| codec::encode(&owner.principal_id))
-            }
+            RowKey::LeaseOwner(lease) => Some(codec::encode(&self.owners.leases.get(lease)?.principal_id)),
+            RowKey::WaiterOwner(waiter) => Some(codec::encode(&self.owners.waiters.get(waiter)?.principal_id)),
         }
     }
 
@@ -49,10 +43,7 @@ impl Tables {
         Some(match key {
             RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
                 let found = self.limit_overrides.get_mut(namespace)?;
-                if found.overrides.row_key(namespace.clone()) != *key {
-                    return None;
-                }
-                &mut found.dirty_state
+                (found.overrides.row_key(namespace.clone()) == *key).then_some(&mut found.dirty_state)?
             }
             RowKey::Lease(lease) => &mut self.leases.get_mut(lease)?.dirty_state,
             RowKey::Grant(token) => &mut self.grants.get_mut(token)?.dirty_state,
@@ -110,16 +101,6 @@ impl Tables {
     pub(crate) fn take_changed_rows(&mut self) -> ChangedRows {
         self.hash_dirty_rows();
         self.tracker.take_changes()
-    }
-
-    /// See [`super::change_tracker::ChangeTracker::changed_row_count`].
-    pub(crate) fn changed_row_count(&self) -> usize {
-        self.tracker.changed_row_count()
-    }
-
-    /// See [`super::change_tracker::ChangeTracker::total_bytes`].
-    pub(crate) fn stored_bytes(&self) -> u64 {
-        self.tracker.total_bytes()
     }
 
     fn limit_override_keys(&self) -> impl Iterator<Item = RowKey> + '_ {

@@ -57,6 +57,7 @@ tail!(StoredGrant: StoredGrant { extras, .. } => extras);
 
 impl Grant {
     pub(crate) fn encode(&self, locks: &Locks, leases: &Leases, requests: &Requests) -> Vec<u8> {
+        let extras = &self.extras;
         tail::encode(&StoredGrant {
             lock: locks.name_at(self.slots.lock).clone(),
             lease: leases.row(self.slots.lease).key,
@@ -64,11 +65,7 @@ impl Grant {
             mode: self.mode,
             since: self.since,
             owner: self.owner.clone(),
-            extras: if self.extras.is_shared {
-                self.extras.with_fixed_fields(&Details::default())
-            } else {
-                self.extras.clone()
-            },
+            extras: if extras.is_shared { extras.with_fixed_fields(&Details::default()) } else { extras.clone() },
         })
     }
 }

@@ -148,10 +148,7 @@ impl Tables {
     /// Returns the pending upgrade of this grant, if any.
     pub(crate) fn upgrade_of(&self, token: FencingToken) -> Option<WaiterId> {
         let upgrade = self.locks.lock_at(self.grants.get(&token)?.slots.lock).pending_upgrade()?;
-        self.waiters
-            .get(&upgrade)
-            .is_some_and(|waiter| waiter.claim.converted_token() == Some(token))
-            .then_some(upgrade)
+        (self.waiters.get(&upgrade)?.claim.converted_token() == Some(token)).then_some(upgrade)
     }
 
     /// Records the principal that owns a newly queued waiter.
