@@ -15,23 +15,6 @@ const COUNTED_FUNCTION: &str = "counted_region";
 const BASELINE_CPU_TUNABLES: &str = "glibc.cpu.hwcaps=-AVX512F,-AVX512VL,-AVX512BW,-AVX2,-AVX2_Usable,-AVX,-AVX_Fast_Unaligned_Load,-BMI2,\
                                -ERMS,-FSRM,-SSE4_2,-SSE4_1,-SSSE3,-Fast_Unaligned_Copy";
 
-/// The result of one benchmark run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InstructionCount {
-    /// Instructions executed inside the counted function.
-    pub instructions: u64,
-    /// Operations performed inside the counted function. At least 1.
-    pub operations: u64,
-}
-
-impl InstructionCount {
-    /// Returns the number of instructions per operation.
-    #[must_use]
-    pub fn per_operation(&self) -> f64 {
-        self.instructions as f64 / self.operations as f64
-    }
-}
-
 /// An error that prevented a benchmark from being counted.
 #[derive(Debug, thiserror::Error)]
 pub enum CountError {
@@ -62,12 +45,12 @@ pub enum CountError {
     },
 }
 
-/// Counts the instructions of one benchmark by running `program --run NAME` under valgrind.
+/// Counts the instructions per operation of one benchmark by running `program --run NAME` under valgrind.
 ///
 /// # Errors
 ///
 /// Returns an error if valgrind cannot be started, the benchmark fails, or nothing was counted.
-pub fn count_instructions(program: &Path, name: &str) -> Result<InstructionCount, CountError> {
+pub fn count_instructions(program: &Path, name: &str) -> Result<f64, CountError> {
     let dir = tempfile::tempdir()?;
     let out = dir.path().join("callgrind.out");
     let mut out_option = std::ffi::OsString::from("--callgrind-out-file=");
@@ -86,10 +69,9 @@ pub fn count_instructions(program: &Path, name: &str) -> Result<InstructionCount
     let operations = parse_number_after(&String::from_utf8_lossy(&output.stdout), "operations ");
     let operations = operations.filter(|operations| *operations > 0);
     let operations = operations.ok_or_else(|| CountError::NoOperations { name: name.to_owned() })?;
-    let instructions =
-        parse_number_after(&fs::read_to_string(&out)?, "totals: ").filter(|instructions| *instructions > 0);
+    let instructions = parse_number_after(&fs::read_to_string(&out)?, "totals: ").filter(|total| *total > 0);
     let instructions = instructions.ok_or_else(|| CountError::NothingCounted { name: name.to_owned() })?;
-    Ok(InstructionCount { instructions, operations })
+    Ok(instructions as f64 / operations as f64)
 }
 
 /// Parses the number on the first line that starts with `key`.
@@ -128,10 +110,5 @@ mod tests {
         assert_eq!(parse_number_after(out, "totals: "), Some(4711));
         assert_eq!(parse_number_after("events: Ir\n", "totals: "), None);
         assert_eq!(parse_number_after("totals: many\n", "totals: "), None);
-    }
-
-    #[test]
-    fn per_operation_divides_instructions_by_operations() {
-        assert_eq!(InstructionCount { instructions: 1001, operations: 2 }.per_operation(), 500.5);
     }
 }

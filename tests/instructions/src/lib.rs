@@ -11,7 +11,7 @@ mod callgrind;
 mod comparison;
 
 pub use baselines::{Baselines, BaselinesError, Toolchain};
-pub use callgrind::{CountError, InstructionCount, count_instructions, libc_version, valgrind_version};
+pub use callgrind::{CountError, count_instructions, libc_version, valgrind_version};
 pub use comparison::{Verdict, compare_to_baseline, spread_percent};
 
 /// The command that updates the baselines.

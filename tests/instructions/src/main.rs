@@ -93,22 +93,18 @@ fn count_all(arguments: &Arguments) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("the path of this program")?;
     let mut counts = Vec::with_capacity(selected.len());
     for benchmark in selected {
-        let measured = count_one(&program, benchmark, arguments.times)?;
-        counts.push((benchmark, measured));
+        counts.push((benchmark, count_one(&program, benchmark, arguments.times)?));
     }
     if arguments.renew {
         return update_baselines(arguments, made_with, &counts);
     }
-    let baselines = Baselines::read(&arguments.baselines)?;
-    Ok(compare_with_baselines(arguments, &baselines, &made_with, &counts))
+    compare_with_baselines(&arguments.baselines, &made_with, &counts)
 }
 
 /// Counts one benchmark `times` times and returns the minimum.
 fn count_one(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Result<f64> {
     let name = benchmark.name;
-    let counts = (0..times)
-        .map(|_| Ok(count_instructions(program, name)?.per_operation()))
-        .collect::<anyhow::Result<Vec<_>>>()?;
+    let counts = (0..times).map(|_| count_instructions(program, name)).collect::<Result<Vec<_>, _>>()?;
     let min = counts.iter().copied().fold(f64::INFINITY, f64::min);
     print!("{name:<28} {min:>12.1} per {}", benchmark.unit);
     let spread = spread_percent(&counts);
@@ -121,18 +117,14 @@ fn count_one(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Resul
     Ok((min * 10.0).round() / 10.0)
 }
 
-fn compare_with_baselines(
-    arguments: &Arguments,
-    baselines: &Baselines,
-    made_with: &Toolchain,
-    counts: &[(&Benchmark, f64)],
-) -> bool {
+fn compare_with_baselines(path: &Path, made_with: &Toolchain, counts: &[(&Benchmark, f64)]) -> anyhow::Result<bool> {
+    let baselines = Baselines::read(path)?;
     let differences = baselines.made_with.differences(made_with);
     if !baselines.made_with.is_comparable(made_with) {
         println!("\nNOT COMPARED with the baselines, because another compiler made this program:");
         differences.iter().for_each(|difference| println!("    {difference}"));
         println!("    Baselines for this one: {UPDATE_COMMAND}");
-        return true;
+        return Ok(true);
     }
     let tolerance = baselines.tolerance_percent;
     let mut failed = 0;
@@ -156,8 +148,8 @@ fn compare_with_baselines(
         differences.iter().for_each(|difference| println!("    {difference}"));
     }
     let measured = counts.len();
-    println!("{measured} benchmarks against {}: {failed} failed", arguments.baselines.display());
-    failed == 0
+    println!("{measured} benchmarks against {}: {failed} failed", path.display());
+    Ok(failed == 0)
 }
 
 fn update_baselines(arguments: &Arguments, made_with: Toolchain, counts: &[(&Benchmark, f64)]) -> anyhow::Result<bool> {
@@ -169,10 +161,8 @@ fn update_baselines(arguments: &Arguments, made_with: Toolchain, counts: &[(&Ben
     if arguments.benchmark.is_empty() {
         baselines.instructions_per_operation.clear();
     } else if !baselines.made_with.is_comparable(&made_with) {
-        bail!(
-            "the baselines were made with {}: with another compiler all of them are renewed",
-            baselines.made_with.rustc
-        );
+        let rustc = &baselines.made_with.rustc;
+        bail!("the baselines were made with {rustc}: with another compiler all of them are renewed");
     }
     baselines.made_with = made_with;
     let counts = counts.iter().map(|(benchmark, measured)| (benchmark.name.to_owned(), *measured));

@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use leasehold_state_machine::{EventKind, FencingToken, Operation, Outcome, Renew, RenewLease, RenewOutcome};
+use leasehold_state_machine::{Effects, EventKind, FencingToken, Operation, Outcome, Renew, RenewLease, RenewOutcome};
 
 use super::counted;
 use super::log::{
@@ -14,11 +14,7 @@ const TTL_MS: u64 = 30_000;
 const WARM_UP_ROUNDS: u64 = 4;
 
 /// Applies one entry and counts its instructions.
-fn apply_counted(
-    log: &mut AppliedLog,
-    elapsed_ms: u64,
-    operations: Vec<Operation>,
-) -> leasehold_state_machine::Effects {
+fn apply_counted(log: &mut AppliedLog, elapsed_ms: u64, operations: Vec<Operation>) -> Effects {
     let (entry, batch) = log.next_entry(elapsed_ms, operations);
     counted(|| log.machine.apply(entry, black_box(&batch)))
 }
@@ -30,8 +26,7 @@ pub(super) fn lock_unlock() -> u64 {
     let mut log = AppliedLog::new();
     for round in 1..=WARM_UP_ROUNDS + ROUNDS {
         let locks = (0..CLIENTS).map(|client_id| lock(client_id, round, TTL_MS)).collect();
-        let unlocks =
-            |tokens: Vec<FencingToken>| (0..).zip(tokens).map(|(client_id, token)| unlock(client_id, token)).collect();
+        let unlocks = |tokens: Vec<FencingToken>| (0..).zip(tokens).map(|(id, token)| unlock(id, token)).collect();
         if round <= WARM_UP_ROUNDS {
             let locked = log.apply(locks);
             log.apply(unlocks(granted_tokens(&locked.outcomes)));
@@ -103,9 +98,8 @@ pub(super) fn expire() -> u64 {
     let mut lost = 0;
     let mut elapsed_ms = TTL_MS + 1;
     while lost < LEASES {
-        let effects = apply_counted(&mut log, elapsed_ms, Vec::new());
-        let newly_lost =
-            effects.events.iter().filter(|event| matches!(event.kind, EventKind::Lost { .. })).count() as u64;
+        let events = apply_counted(&mut log, elapsed_ms, Vec::new()).events;
+        let newly_lost = events.iter().filter(|event| matches!(event.kind, EventKind::Lost { .. })).count() as u64;
         assert!(newly_lost > 0, "{lost} of {LEASES} are lost, and nothing more is");
         lost += newly_lost;
         elapsed_ms = 1;

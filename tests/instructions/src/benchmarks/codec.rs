@@ -3,23 +3,18 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use leasehold_state_machine::{Command, FencingToken, LogTime, codec};
+use leasehold_state_machine::{Command, LogTime, codec};
 
 use super::counted;
-use super::log::{LEADER, command, encode_operation, lock, unlock};
+use super::log::{LEADER, command, encode_operation, lock_or_unlock};
 
 const ENTRIES: u64 = 16;
 const COMMANDS_PER_ENTRY: u64 = 256;
 const LOG_TIME: LogTime = LogTime(123_456);
-const TTL_MS: u64 = 30_000;
 
 /// Returns equal numbers of acquires and releases.
 fn commands() -> Vec<Command> {
-    let make_command = |client_id| match client_id % 2 {
-        0 => command(LOG_TIME, lock(client_id, 1_000 + client_id, TTL_MS)),
-        _ => command(LOG_TIME, unlock(client_id, FencingToken((1 << 50) + client_id))),
-    };
-    (0..COMMANDS_PER_ENTRY).map(make_command).collect()
+    (0..COMMANDS_PER_ENTRY).map(|client_id| command(LOG_TIME, lock_or_unlock(client_id))).collect()
 }
 
 fn encoded_commands() -> Vec<Bytes> {

@@ -18,8 +18,8 @@ const ENTRY_COMMANDS_MAX: usize = 4_096;
 const ENDED_GRANTS_MAX: usize = 1_000;
 
 const LOCKS_PER_ACQUIRE_MAX: u64 = 64;
-const TTL_MS: u64 = 300_000;
-const WAIT_MS: u64 = 30_000;
+const WAIT: Wait = Wait::For { wait_ms: 30_000 };
+const OWN_LEASE: LeaseRequest = LeaseRequest::Own { ttl_ms: 300_000 };
 
 /// Returns as many operations as fit into one entry.
 fn fill_entry(operations: impl Iterator<Item = Operation>) -> Vec<Operation> {
@@ -54,8 +54,9 @@ fn acquire(client_id: u64, locks: Vec<LockRequest>, lease: LeaseRequest, wait: W
     }
 }
 
-fn own_lease() -> LeaseRequest {
-    LeaseRequest::Own { ttl_ms: TTL_MS }
+/// Builds an acquire with a dedicated lease.
+fn acquire_with_own_lease(client_id: u64, locks: Vec<LockRequest>, wait: Wait) -> Operation {
+    Operation::Acquire(acquire(client_id, locks, OWN_LEASE, wait))
 }
 
 /// Returns requests for `count` locks numbered from `first`, with the shortest possible names.
@@ -71,21 +72,15 @@ fn granted_tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
     outcomes.iter().flat_map(tokens).collect()
 }
 
-fn largest_acquires() -> Vec<Operation> {
-    let make = |client_id| {
-        Operation::Acquire(acquire(
-            client_id,
-            lock_requests(client_id * LOCKS_PER_ACQUIRE_MAX, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive),
-            own_lease(),
-            Wait::Try,
-        ))
-    };
-    fill_entry((1..).map(make))
+fn largest_acquire(client_id: u64) -> Acquire {
+    let locks = lock_requests(client_id * LOCKS_PER_ACQUIRE_MAX, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive);
+    acquire(client_id, locks, OWN_LEASE, Wait::Try)
 }
 
 /// Each command acquires 64 locks.
 pub(super) fn acquire_many() -> u64 {
-    let outcomes = apply_counted(&mut AppliedLog::new(), largest_acquires()).outcomes;
+    let operations = (1..).map(largest_acquire).map(Operation::Acquire);
+    let outcomes = apply_counted(&mut AppliedLog::new(), fill_entry(operations)).outcomes;
     assert!(granted_tokens(&outcomes).len() > 5_000);
     1
 }
@@ -95,15 +90,7 @@ pub(super) fn release_many() -> u64 {
     let mut log = AppliedLog::new();
     let mut held = Vec::new();
     for first in 0..2 {
-        let make = |client_id: u64| {
-            let client_id = first * 10_000 + client_id;
-            acquire(
-                client_id,
-                lock_requests(client_id * LOCKS_PER_ACQUIRE_MAX, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive),
-                own_lease(),
-                Wait::Try,
-            )
-        };
+        let make = |client_id: u64| largest_acquire(first * 10_000 + client_id);
         let operations: Vec<_> = fill_entry((1..).map(|client_id| Operation::Acquire(make(client_id))));
         let names: Vec<_> = (1..=operations.len() as u64).flat_map(|client_id| make(client_id).locks).collect();
         let tokens = granted_tokens(&log.apply(operations).outcomes);
@@ -121,9 +108,7 @@ pub(super) fn release_many() -> u64 {
 /// Each command renews 1,000 leases.
 pub(super) fn renew_many() -> u64 {
     let mut log = AppliedLog::new();
-    let make = |client_id: u64| {
-        Operation::Acquire(acquire(client_id, lock_requests(client_id, 1, Mode::Exclusive), own_lease(), Wait::Try))
-    };
+    let make = |client_id| acquire_with_own_lease(client_id, lock_requests(client_id, 1, Mode::Exclusive), Wait::Try);
     let mut leases = Vec::new();
     while leases.len() < 30_000 {
         let first = 1 + leases.len() as u64;
@@ -159,17 +144,10 @@ pub(super) fn close_session() -> u64 {
 
 /// Applies an entry in which each command queues for 64 held locks. Returns the number of waiters.
 fn enqueue_waiters(log: &mut AppliedLog, apply_entry: impl Fn(&mut AppliedLog, Vec<Operation>)) -> u64 {
-    let held = acquire(1, lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive), own_lease(), Wait::Try);
-    log.apply(vec![Operation::Acquire(held)]);
-    let wait = Wait::For { wait_ms: WAIT_MS };
-    let make = |client_id| {
-        Operation::Acquire(acquire(
-            client_id,
-            lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive),
-            own_lease(),
-            wait,
-        ))
-    };
+    let locks = || lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive);
+    let held = acquire_with_own_lease(1, locks(), Wait::Try);
+    log.apply(vec![held]);
+    let make = |client_id| acquire_with_own_lease(client_id, locks(), WAIT);
     let operations = fill_entry((2..).map(make));
     let waiters = operations.len() as u64;
     assert!(waiters > 200);
@@ -200,10 +178,9 @@ pub(super) fn grant_shared_waiters() -> u64 {
     const WAITERS: u64 = 20_000;
     let mut log = AppliedLog::new();
     let lock = |mode| lock_requests(0, 1, mode);
-    let held = log.apply(vec![Operation::Acquire(acquire(1, lock(Mode::Exclusive), own_lease(), Wait::Try))]).outcomes;
-    let wait = Wait::For { wait_ms: WAIT_MS };
+    let held = log.apply(vec![acquire_with_own_lease(1, lock(Mode::Exclusive), Wait::Try)]).outcomes;
     for first in (0..WAITERS).step_by(1_000) {
-        let make = |client_id| Operation::Acquire(acquire(client_id, lock(Mode::Shared), own_lease(), wait));
+        let make = |client_id| acquire_with_own_lease(client_id, lock(Mode::Shared), WAIT);
         log.apply((2 + first..1_002 + first).map(make).collect());
     }
     let locks = vec![HeldLock { name: "0".to_owned(), token: granted_tokens(&held)[0] }];
@@ -217,15 +194,13 @@ pub(super) fn grant_shared_waiters() -> u64 {
 pub(super) fn deny_many() -> u64 {
     let mut log = AppliedLog::new();
     let shared_acquire = |client_id| {
-        let mut acquire = acquire(client_id, lock_requests(0, 1, Mode::Shared), own_lease(), Wait::Try);
+        let mut acquire = acquire(client_id, lock_requests(0, 1, Mode::Shared), OWN_LEASE, Wait::Try);
         acquire.owner = "o".repeat(256);
         acquire.metadata = "m".repeat(1_024);
         Operation::Acquire(acquire)
     };
     log.apply((1..=16).map(shared_acquire).collect());
-    let make = |client_id| {
-        Operation::Acquire(acquire(client_id, lock_requests(0, 1, Mode::Exclusive), own_lease(), Wait::Try))
-    };
+    let make = |client_id| acquire_with_own_lease(client_id, lock_requests(0, 1, Mode::Exclusive), Wait::Try);
     let outcomes = apply_counted(&mut log, fill_entry((100..).map(make))).outcomes;
     assert!(outcomes.len() > 1_000 && outcomes.iter().all(|outcome| matches!(outcome, Outcome::Held(_))));
     1
@@ -246,9 +221,8 @@ pub(super) fn detect_deadlocks() -> u64 {
         Operation::Acquire(acquire)
     };
     log.apply((0..CLIENTS).map(|client_id| make(client_id, 1, 1 + client_id, Wait::Try)).collect());
-    let wait = Wait::For { wait_ms: WAIT_MS };
-    let outcomes =
-        apply_counted(&mut log, fill_entry((0..CLIENTS).map(|client_id| make(client_id, 2, 0, wait)))).outcomes;
+    let operations = fill_entry((0..CLIENTS).map(|client_id| make(client_id, 2, 0, WAIT)));
+    let outcomes = apply_counted(&mut log, operations).outcomes;
     assert!(outcomes.len() > 1_000 && matches!(outcomes[1_000], Outcome::Queued(_)), "{:?}", outcomes[1_000]);
     1
 }
@@ -259,9 +233,8 @@ pub(super) fn scan_shared_holders() -> u64 {
     const SHARED_HOLDERS: u64 = 1_100;
     const EXPIRED_LEASES: u64 = 60_000;
     let mut log = AppliedLog::new();
-    let shared_acquire = |client_id| {
-        Operation::Acquire(acquire(client_id, lock_requests(0, LOCKS, Mode::Shared), own_lease(), Wait::Try))
-    };
+    let shared_acquire =
+        |client_id| acquire_with_own_lease(client_id, lock_requests(0, LOCKS, Mode::Shared), Wait::Try);
     log.apply((1..=SHARED_HOLDERS).map(shared_acquire).collect());
     for first in (0..EXPIRED_LEASES).step_by(3_000) {
         let short_lived_acquire = |client_id| {
@@ -272,9 +245,7 @@ pub(super) fn scan_shared_holders() -> u64 {
     }
     let (entry, batch) = log.next_entry(1_100, Vec::new());
     log.machine.apply(entry, &batch);
-    let make = |client_id| {
-        Operation::Acquire(acquire(client_id, lock_requests(0, LOCKS, Mode::Exclusive), own_lease(), Wait::Try))
-    };
+    let make = |client_id| acquire_with_own_lease(client_id, lock_requests(0, LOCKS, Mode::Exclusive), Wait::Try);
     let operations = fill_entry((1_000_000..).map(make));
     assert!(operations.len() > 500);
     apply_counted(&mut log, operations);

@@ -92,6 +92,14 @@ pub(crate) fn unlock(client_id: u64, token: FencingToken) -> Operation {
     release(lock_name(client_id), token)
 }
 
+/// Builds an acquire for an even client id, and a release for an odd one.
+pub(crate) fn lock_or_unlock(client_id: u64) -> Operation {
+    match client_id % 2 {
+        0 => lock(client_id, 1_000 + client_id, 30_000),
+        _ => unlock(client_id, FencingToken((1 << 50) + client_id)),
+    }
+}
+
 pub(crate) fn release_contended_lock(token: FencingToken) -> Operation {
     release("bench/wanted".to_owned(), token)
 }
@@ -108,13 +116,8 @@ pub(crate) fn session_id(client_id: u64) -> LeaseId {
 /// Builds an operation that opens the client's session with a five-minute TTL.
 pub(crate) fn open_session(client_id: u64) -> Operation {
     let (namespace, owner) = ("default".to_owned(), format!("bench-{client_id}"));
-    Operation::OpenSession(OpenSession {
-        session: session_id(client_id),
-        namespace,
-        ttl_ms: 300_000,
-        owner,
-        metadata: String::new(),
-    })
+    let session = session_id(client_id);
+    Operation::OpenSession(OpenSession { session, namespace, ttl_ms: 300_000, owner, metadata: String::new() })
 }
 
 /// Returns the fencing token of each outcome. Panics if an outcome is not a grant.

@@ -2,21 +2,17 @@
 
 use bytes::Bytes;
 use leasehold_consensus::counted::LeaderHarness;
-use leasehold_state_machine::{FencingToken, LogTime};
+use leasehold_state_machine::LogTime;
 
 use super::counted;
-use super::log::{LEADER, encode_operation, lock, unlock};
+use super::log::{LEADER, encode_operation, lock_or_unlock};
 
 const ENTRIES: u64 = 32;
 pub(super) const COMMANDS: u64 = 128;
 
 /// Returns equal numbers of acquires and releases.
 pub(super) fn commands() -> Vec<Bytes> {
-    let make_command = |client_id| match client_id % 2 {
-        0 => encode_operation(lock(client_id, 1_000 + client_id, 30_000)),
-        _ => encode_operation(unlock(client_id, FencingToken((1 << 50) + client_id))),
-    };
-    (0..COMMANDS).map(make_command).collect()
+    (0..COMMANDS).map(lock_or_unlock).map(encode_operation).collect()
 }
 
 /// Queues commands from local calls, dequeues them, and builds one entry.
