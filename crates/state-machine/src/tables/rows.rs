@@ -132,7 +132,7 @@ impl RenewalState {
     }
 }
 
-/// See [`Request::was_resent`].
+/// The fields of a lease that only a session has. See [`Lease::session`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub(crate) owner: Arc<str>,
