@@ -10,7 +10,7 @@ use leasehold_state_machine::{LEVEL_MAX, LeaderStamp, LogTime, Outcome, codec};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::leader::forward::{self, ForwardedProposal, PendingReplies};
+use crate::leader::forward::{self, PendingReplies};
 use crate::leader::proposer::batch::{COMMANDS_PER_ENTRY_MAX, PendingProposals};
 use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
 
@@ -106,7 +106,7 @@ impl LeaderHarness {
 /// The forwarding node's side.
 #[derive(Default)]
 pub struct FollowerHarness {
-    buffer: Vec<ForwardedProposal>,
+    buffer: Vec<Proposal>,
     in_flight: PendingReplies,
     next_id: u64,
     receivers: Vec<oneshot::Receiver<ProposalResult>>,
@@ -124,7 +124,7 @@ impl FollowerHarness {
         for command in commands {
             let (reply, receiver) = oneshot::channel();
             self.receivers.push(receiver);
-            self.buffer.push(ForwardedProposal { command: command.clone(), reply: Reply::Local(reply) });
+            self.buffer.push(Proposal { command: command.clone(), reply: Reply::Local(reply) });
         }
     }
 

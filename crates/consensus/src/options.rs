@@ -122,10 +122,8 @@ impl NodeOptions {
         match self.peers.get(&self.node_id) {
             None => return reject("peers", format!("does not list this node (ID {})", self.node_id)),
             Some(listed) if *listed != self.peer_address => {
-                return reject(
-                    "peers",
-                    format!("lists this node at {listed}, but peer-listen is {}", self.peer_address),
-                );
+                let problem = format!("lists this node at {listed}, but peer-listen is {}", self.peer_address);
+                return reject("peers", problem);
             }
             Some(_) => {}
         }
@@ -139,10 +137,8 @@ impl NodeOptions {
             }
             let needed = restore.backup.as_ref().map_or(LEVEL_RESTORE, |backup| backup.level.max(LEVEL_RESTORE));
             if self.level_max < needed {
-                return reject(
-                    field,
-                    format!("needs format level {needed}, but this node supports level {}", self.level_max),
-                );
+                let problem = format!("needs format level {needed}, but this node supports level {}", self.level_max);
+                return reject(field, problem);
             }
         }
         let tuning = &self.tuning;

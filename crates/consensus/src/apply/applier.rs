@@ -9,7 +9,7 @@
 //! - Decoding without bincode's size limit: 1.02.
 //! - Deadlines in a ring buffer: 3 % fewer instructions per lock, but 4 % more per handover.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ use crate::apply::snapshots::{DISK_FULL_RETRY_DELAY, SnapshotStore};
 use crate::apply::state_ahead::StateAheadOfLog;
 use crate::apply::state_hashes::StateHashes;
 use crate::apply::throttle::ApplyThrottle;
-use crate::storage::descriptors;
+use crate::storage::descriptors::{self, retry_while_exhausted, to_io_error};
 use crate::storage::format_level::UnsupportedLevel;
 use crate::types::runtime::spawn_blocking;
 use crate::types::{
@@ -103,9 +103,8 @@ impl Applier {
         // Check before applying anything. A partially applied entry would leave a state that no other node has.
         self.published.level_guard.check_batch(entry.index, &batch, &state).map_err(unsupported_level_error)?;
         // Count each entry once per cluster, and not again when a node replays its log.
-        state.set_stats_enabled(
-            entry.leader.node == self.node_id.0 && self.published.log_clock.is_leader_in(entry.leader.term),
-        );
+        let is_own_entry = entry.leader.node == self.node_id.0;
+        state.set_stats_enabled(is_own_entry && self.published.log_clock.is_leader_in(entry.leader.term));
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
         // Notify followers of the commit immediately only if they may have to respond to a waiter.
@@ -124,15 +123,13 @@ impl Applier {
     async fn yield_to_snapshot(&self) -> io::Result<()> {
         let checkpoint = self.checkpointer.checkpoint();
         // The checkpoint is rarely pinned, so check that first to avoid locking the state for every entry.
-        if !checkpoint.is_pinned() || !checkpoint.is_pin_limit_exceeded(self.published.state.read().changed_row_count())
-        {
-            return Ok(());
+        if checkpoint.is_pinned() && checkpoint.is_pin_limit_exceeded(self.published.state.read().changed_row_count()) {
+            let checkpoint = checkpoint.clone();
+            spawn_blocking(move || checkpoint.wait_until_unpinned(SNAPSHOT_WAIT_MAX))
+                .await
+                .map_err(io::Error::other)?;
         }
-        let checkpoint = checkpoint.clone();
-        spawn_blocking(move || checkpoint.wait_until_unpinned(SNAPSHOT_WAIT_MAX))
-            .await
-            .map(drop)
-            .map_err(io::Error::other)
+        Ok(())
     }
 
     fn apply_entry(&self, id: LogId, payload: &EntryPayload<BatchBytes, RaftId, Member>) -> io::Result<Outcomes> {
@@ -161,19 +158,14 @@ impl Applier {
 }
 
 fn unsupported_level_error(error: UnsupportedLevel) -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, error)
-}
-
-fn snapshot_meta(file: &SnapshotFile) -> io::Result<SnapshotMetaOf<TypeConfig>> {
-    let membership = file.header.membership.as_ref().map(|(entry, encoded)| (*entry, encoded.as_slice()));
-    Ok(SnapshotMeta {
-        last_log_id: file.header.last_entry.map(log_id),
-        last_membership: stored_membership(membership)?,
-    })
+    io::Error::new(ErrorKind::Unsupported, error)
 }
 
 pub(crate) fn to_raft_snapshot(file: SnapshotFile) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
-    Ok(Snapshot { meta: snapshot_meta(&file)?, snapshot: file })
+    let membership = file.header.membership.as_ref().map(|(entry, encoded)| (*entry, encoded.as_slice()));
+    let last_log_id = file.header.last_entry.map(log_id);
+    let last_membership = stored_membership(membership)?;
+    Ok(Snapshot { meta: SnapshotMeta { last_log_id, last_membership }, snapshot: file })
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {
@@ -223,25 +215,17 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.clone()
     }
 
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMetaOf<TypeConfig>,
-        snapshot: SnapshotFile,
-    ) -> Result<(), io::Error> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<TypeConfig>, snapshot: SnapshotFile) -> io::Result<()> {
         failpoint!("install::snapshot::before")?;
-        let assign_name =
-            move || descriptors::retry_while_exhausted(|| snapshot.clone().persist().map_err(descriptors::to_io_error));
+        let assign_name = move || retry_while_exhausted(|| snapshot.clone().persist().map_err(to_io_error));
         let snapshot = spawn_blocking(assign_name).await.map_err(io::Error::other)??;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         let published = Arc::clone(&self.published);
         let file = snapshot.clone();
-        let read_header =
-            move || descriptors::retry_while_exhausted(|| file.state_header().map_err(descriptors::to_io_error));
+        let read_header = move || retry_while_exhausted(|| file.state_header().map_err(to_io_error));
         let header = spawn_blocking(read_header).await.map_err(io::Error::other)??;
-        self.published
-            .level_guard
-            .check_state("snapshot", &snapshot.path, header.level)
-            .map_err(unsupported_level_error)?;
+        let level_guard = &self.published.level_guard;
+        level_guard.check_state("snapshot", &snapshot.path, header.level).map_err(unsupported_level_error)?;
         // The file is durable, so recovery will find it regardless of what happens to the checkpoint. Remove older
         // snapshots now, because the checkpoint may need their disk space.
         self.snapshots.set_newest(snapshot.clone()).await;
@@ -298,9 +282,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
                 written = self.checkpointer.snapshot_from_memory(self.snapshots.dir.clone()).await?;
             }
             match written {
-                Err(ref error @ SnapshotError::Io { ref source, .. })
-                    if source.kind() == io::ErrorKind::StorageFull =>
-                {
+                Err(ref error @ SnapshotError::Io { ref source, .. }) if source.kind() == ErrorKind::StorageFull => {
                     tracing::warn!(%error, "failed to write a snapshot: the disk is full; will retry");
                     tokio::time::sleep(DISK_FULL_RETRY_DELAY).await;
                 }

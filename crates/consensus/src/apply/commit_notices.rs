@@ -36,11 +36,7 @@ impl UrgentCommit {
     }
 
     /// Filters the append requests for one follower, dropping notices that a later request supersedes.
-    pub(crate) fn coalesce<S>(
-        &self,
-        input: S,
-        heartbeat: Duration,
-    ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + use<S>
+    pub(crate) fn coalesce<S>(&self, input: S, heartbeat: Duration) -> impl Stream<Item = S::Item> + Send + use<S>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
     {

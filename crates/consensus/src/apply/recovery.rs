@@ -1,5 +1,6 @@
 //! Recovers the log and the state from the data directory at startup (RULES.md, M67 and M68).
 
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -37,7 +38,7 @@ pub(crate) struct RecoveredStorage {
 pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> Result<RecoveredStorage, StartError> {
     let (log_dir, checkpoint_dir, snapshot_dir) = (dir.log(), dir.checkpoint(), dir.snapshots());
     let work = move || open_all(&storage, &log_dir, &checkpoint_dir, &snapshot_dir, level_max);
-    let mut recovered = spawn_blocking(work).await.map_err(|error| StartError::Data(error.to_string()))??;
+    let mut recovered = spawn_blocking(work).await.map_err(data_error)??;
     if let Some(applied) = recovered.state.applied()
         && !log_covers(&recovered.log, log_id(applied))?
     {
@@ -46,19 +47,23 @@ pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> 
         // leader.
         let last = recovered.log.last().map(|id| id.index);
         tracing::warn!(applied = applied.index, last, "the checkpoint is ahead of the log");
-        let resumed = match find_resume_point(&recovered, applied)? {
+        let resumed = match recovered.find_resume_point(applied)? {
             Some((committed, state_ahead)) => {
                 recovered.state_ahead = state_ahead;
                 committed
             }
             None => {
-                recovered.snapshot = ensure_snapshot(&recovered, applied, dir.snapshots()).await?;
+                recovered.snapshot = recovered.ensure_snapshot(applied, dir.snapshots()).await?;
                 log_id(applied)
             }
         };
         resume_log_after(&mut recovered.log, resumed).await?;
     }
     Ok(recovered)
+}
+
+fn data_error(error: impl Display) -> StartError {
+    StartError::Data(error.to_string())
 }
 
 fn log_error(error: io::Error) -> StartError {
@@ -71,35 +76,45 @@ fn log_covers(log: &LogStore, id: LogId) -> Result<bool, StartError> {
     Ok(is_long_enough && !log.conflicts_with(id).map_err(log_error)?)
 }
 
-/// For a state that is ahead of the log, finds the last entry that the log or the snapshot shows to be committed. The
-/// leader will resend the entries after it.
-///
-/// Returns `None` if there is no other voter to resend them, or if there is no such entry before `applied`.
-fn find_resume_point(
-    recovered: &RecoveredStorage,
-    applied: EntryId,
-) -> Result<Option<(LogId, StateAheadOfLog)>, StartError> {
-    let data_error = |error: io::Error| StartError::Data(error.to_string());
-    let RecoveredStorage { log, snapshot, state, .. } = recovered;
-    let membership = stored_membership(state.membership()).map_err(data_error)?;
-    let in_snapshot = snapshot.as_ref().and_then(|file| file.header.last_entry).map(log_id);
-    let committed = log.committed().max(log.purged()).max(in_snapshot);
-    let Some(committed) = committed.filter(|_| membership.membership().voter_ids().count() > 1) else {
-        return Ok(None);
-    };
-    if entry_id(committed) >= applied {
-        return Ok(None);
+impl RecoveredStorage {
+    /// For a state that is ahead of the log, finds the last entry that the log or the snapshot shows to be committed.
+    /// The leader will resend the entries after it.
+    ///
+    /// Returns `None` if there is no other voter to resend them, or if there is no such entry before `applied`.
+    fn find_resume_point(&self, applied: EntryId) -> Result<Option<(LogId, StateAheadOfLog)>, StartError> {
+        let Self { log, snapshot, state, .. } = self;
+        let membership = stored_membership(state.membership()).map_err(data_error)?;
+        let in_snapshot = snapshot.as_ref().and_then(|file| file.header.last_entry).map(log_id);
+        let committed = log.committed().max(log.purged()).max(in_snapshot);
+        let Some(committed) = committed.filter(|_| membership.membership().voter_ids().count() > 1) else {
+            return Ok(None);
+        };
+        if entry_id(committed) >= applied {
+            return Ok(None);
+        }
+        let membership = if membership.log_id().is_some_and(|id| id <= committed) {
+            membership
+        } else {
+            let recorded = snapshot.as_ref().and_then(|file| file.header.membership.as_ref());
+            let recorded = recorded.map(|(entry, encoded)| (*entry, encoded.as_slice()));
+            let in_snapshot = stored_membership(recorded).map_err(data_error)?;
+            let in_log = last_membership(log).map_err(log_error)?;
+            in_log.filter(|found| found.log_id() > in_snapshot.log_id()).unwrap_or(in_snapshot)
+        };
+        Ok(Some((committed, StateAheadOfLog::new(applied, committed, membership))))
     }
-    let membership = if membership.log_id().is_some_and(|id| id <= committed) {
-        membership
-    } else {
-        let recorded = snapshot.as_ref().and_then(|file| file.header.membership.as_ref());
-        let recorded = recorded.map(|(entry, encoded)| (*entry, encoded.as_slice()));
-        let in_snapshot = stored_membership(recorded).map_err(data_error)?;
-        let in_log = last_membership(log).map_err(log_error)?;
-        in_log.filter(|found| found.log_id() > in_snapshot.log_id()).unwrap_or(in_snapshot)
-    };
-    Ok(Some((committed, StateAheadOfLog::new(applied, committed, membership))))
+
+    /// Returns a snapshot of the recovered state. An existing snapshot at the same entry is reused, because the disk
+    /// may have no space for a second one.
+    async fn ensure_snapshot(&self, applied: EntryId, dir: PathBuf) -> Result<Option<SnapshotFile>, StartError> {
+        let snapshot = self.snapshot.clone();
+        if snapshot.as_ref().is_some_and(|file| file.header.last_entry == Some(applied)) {
+            return Ok(snapshot);
+        }
+        let checkpoint = self.checkpoint.clone();
+        let written = spawn_blocking(move || SnapshotFile::write(&dir, &checkpoint)).await.map_err(data_error)?;
+        Ok(written.map_err(data_error)?.or(snapshot))
+    }
 }
 
 /// Returns the last membership in the part of the log that is known to be committed.
@@ -117,23 +132,6 @@ fn last_membership(log: &LogStore) -> io::Result<Option<StoredMembership>> {
         }
     }
     Ok(found)
-}
-
-/// Returns a snapshot of the recovered state. An existing snapshot at the same entry is reused, because the disk may
-/// have no space for a second one.
-async fn ensure_snapshot(
-    recovered: &RecoveredStorage,
-    applied: EntryId,
-    dir: PathBuf,
-) -> Result<Option<SnapshotFile>, StartError> {
-    let snapshot = recovered.snapshot.clone();
-    if snapshot.as_ref().is_some_and(|file| file.header.last_entry == Some(applied)) {
-        return Ok(snapshot);
-    }
-    let checkpoint = recovered.checkpoint.clone();
-    let written = spawn_blocking(move || SnapshotFile::write(&dir, &checkpoint)).await;
-    let written = written.map_err(|error| StartError::Data(error.to_string()))?;
-    Ok(written.map_err(|error| StartError::Data(error.to_string()))?.or(snapshot))
 }
 
 /// Makes the log continue after `id`. If the log does not cover `id`, a snapshot must include it: openraft requires
@@ -156,52 +154,47 @@ fn open_all(
     snapshot_dir: &Path,
     level_max: u32,
 ) -> Result<RecoveredStorage, StartError> {
-    let data_error = |error: &dyn std::fmt::Display| StartError::Data(error.to_string());
-    let log = LogStore::open(log_dir, storage).map_err(|error| data_error(&error))?;
-    failpoint!("recovery::log::after").map_err(|error| data_error(&error))?;
-    std::fs::create_dir_all(snapshot_dir).map_err(|error| data_error(&error))?;
+    let log = LogStore::open(log_dir, storage).map_err(data_error)?;
+    failpoint!("recovery::log::after").map_err(data_error)?;
+    std::fs::create_dir_all(snapshot_dir).map_err(data_error)?;
     // The log and snapshot directories must survive a power failure, or the node would restart as a new node.
-    files::sync_parent(snapshot_dir).map_err(|error| data_error(&error))?;
+    files::sync_parent(snapshot_dir).map_err(data_error)?;
     let (snapshot, corruption) = match SnapshotFile::newest(snapshot_dir) {
         Err(corruption @ SnapshotError::Corrupt { .. }) => (None, Some(corruption)),
-        found => (found.map_err(|error| data_error(&remedy::describe_snapshot_error(&error)))?, None),
+        found => (found.map_err(|error| StartError::Data(remedy::describe_snapshot_error(&error)))?, None),
     };
-    failpoint!("recovery::snapshot::after").map_err(|error| data_error(&error))?;
+    failpoint!("recovery::snapshot::after").map_err(data_error)?;
     let purged = log.purged().map(|id| id.index);
     let level_guard = LevelGuard::new(level_max);
     // Ignore a snapshot that ends before the log begins.
     let snapshot = snapshot.filter(|file| file.header.last_entry.map(|id| id.index) >= purged);
     let can_rebuild = purged.is_none() || snapshot.is_some();
     let (checkpoint, state) = open_checkpoint(storage.backend(), checkpoint_dir, &level_guard, can_rebuild)?;
-    failpoint!("recovery::checkpoint::after").map_err(|error| data_error(&error))?;
+    failpoint!("recovery::checkpoint::after").map_err(data_error)?;
     let source = choose_state_source(state, snapshot.as_ref(), purged);
-    let state = match source.map_err(|missing| {
-        corruption.map_or(missing, |corruption| data_error(&remedy::describe_snapshot_error(&corruption)))
-    })? {
+    let corruption = corruption.map(|corruption| StartError::Data(remedy::describe_snapshot_error(&corruption)));
+    let state = match source.map_err(|missing| corruption.unwrap_or(missing))? {
         StateSource::Checkpoint(state) => *state,
         StateSource::Empty => {
             // A crash interrupted the replacement of the checkpoint before any snapshot existed. Discard the partial
             // checkpoint.
             if checkpoint.is_replacing() {
-                checkpoint.replace(Vec::new()).map_err(|error| data_error(&error))?;
+                checkpoint.replace(Vec::new()).map_err(data_error)?;
                 tracing::info!("rebuilding the state from the log");
             }
             StateMachine::new()
         }
         StateSource::Snapshot(file) => {
-            let header = file.state_header().map_err(|error| data_error(&error))?;
+            let header = file.state_header().map_err(data_error)?;
             level_guard.check_state("snapshot", &file.path, header.level).map_err(level_error)?;
-            let state = file.load().map_err(|error| data_error(&error))?;
+            let state = file.load().map_err(data_error)?;
             // The checkpoint may need the disk space used by older snapshots.
-            file.remove_older(snapshot_dir).map_err(|error| data_error(&error))?;
-            failpoint!("recovery::install::before").map_err(|error| data_error(&error))?;
-            deferral::install(&checkpoint, file).map_err(|error| data_error(&error))?;
-            failpoint!("recovery::install::after").map_err(|error| data_error(&error))?;
-            tracing::info!(
-                log_index = applied_index(&state),
-                "rebuilt the state from snapshot {}",
-                file.path.display()
-            );
+            file.remove_older(snapshot_dir).map_err(data_error)?;
+            failpoint!("recovery::install::before").map_err(data_error)?;
+            deferral::install(&checkpoint, file).map_err(data_error)?;
+            failpoint!("recovery::install::after").map_err(data_error)?;
+            let log_index = applied_index(&state);
+            tracing::info!(log_index, "rebuilt the state from snapshot {}", file.path.display());
             state
         }
     };
@@ -209,8 +202,8 @@ fn open_all(
     let snapshot = match snapshot {
         None if purged.is_some() => {
             // The existing snapshots are unusable, and a full disk needs their space for the new one.
-            SnapshotFile::remove_all(snapshot_dir).map_err(|error| data_error(&error))?;
-            SnapshotFile::write(snapshot_dir, &checkpoint).map_err(|error| data_error(&error))?
+            SnapshotFile::remove_all(snapshot_dir).map_err(data_error)?;
+            SnapshotFile::write(snapshot_dir, &checkpoint).map_err(data_error)?
         }
         snapshot => snapshot,
     };
@@ -269,8 +262,7 @@ fn open_checkpoint(
         let state = if rejection.is_none() { checkpoint.load()? } else { None };
         Ok((checkpoint, state, rejection))
     };
-    let checkpoint_error =
-        |error: &dyn std::fmt::Display| StartError::Data(format!("checkpoint {}: {error}", dir.display()));
+    let checkpoint_error = |error: &dyn Display| StartError::Data(format!("checkpoint {}: {error}", dir.display()));
     let mut opened = open();
     if !can_rebuild && matches!(opened, Err(CheckpointError::Interrupted { .. })) {
         tracing::warn!(
@@ -282,7 +274,7 @@ fn open_checkpoint(
     match opened {
         Ok((_, _, Some(rejection))) => Err(level_error(rejection)),
         Ok((checkpoint, state, None)) => Ok((checkpoint, state)),
-        Err(error) if !error.is_discardable() => Err(StartError::Data(error.to_string())),
+        Err(error) if !error.is_discardable() => Err(data_error(error)),
         Err(error) if !can_rebuild => Err(StartError::Data(remedy::describe_checkpoint_error(&error))),
         Err(error) => {
             tracing::warn!(%error, "the checkpoint cannot be used; rebuilding it from the snapshot and the log");

@@ -50,15 +50,12 @@ impl StateAheadOfLog {
         let Some(state_applied) = ahead.as_ref().map(|ahead| ahead.state_applied) else { return Ok(false) };
         let is_applied = entry.index <= state_applied.index;
         if conflicts_with_applied(entry, state_applied) {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!(
-                    "this node's state includes log entry {}, but the cluster has committed conflicting entry {}: \
-                     the other nodes have lost acknowledged entries",
-                    log_id(state_applied),
-                    log_id(entry)
-                ),
-            ));
+            let (included, committed) = (log_id(state_applied), log_id(entry));
+            let message = format!(
+                "this node's state includes log entry {included}, but the cluster has committed conflicting entry \
+                 {committed}: the other nodes have lost acknowledged entries"
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         if entry.index >= state_applied.index {
             *ahead = None;

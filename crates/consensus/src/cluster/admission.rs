@@ -20,7 +20,7 @@ use crate::apply::published::PublishedState;
 use crate::cluster::changes::{DEAD_MEMBER_TIMEOUT, MembershipChanger, is_joint, promotion_change};
 use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
-use crate::types::{Member, Membership, NodeNumber, RaftId};
+use crate::types::{Member, Membership, NodeNumber, RaftId, voter_members};
 
 /// A learner is promoted to voter once it lags by at most this many entries.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 100;
@@ -151,40 +151,30 @@ impl Admission {
             );
             return progress(State::TooOld, reason);
         }
-        match membership.get_node(&id) {
-            Some(existing) if existing.incarnation != candidate.member.incarnation => {
-                return progress(
-                    State::Refused,
-                    "another data directory has the same member ID: move this node's data directory aside and restart \
-                     the node"
-                        .to_owned(),
-                );
+        let learner = membership.get_node(&id);
+        if learner.is_some_and(|learner| learner.incarnation != candidate.member.incarnation) {
+            let reason = "another data directory has the same member ID: move this node's data directory aside and \
+                          restart the node";
+            return progress(State::Refused, reason.to_owned());
+        }
+        if learner.is_some() {
+            let (matched, last) = self.changes.progress(id);
+            if !has_caught_up(matched, last) {
+                return catching_up();
             }
-            Some(_) => {
-                let (matched, last) = self.changes.progress(id);
-                if !has_caught_up(matched, last) {
-                    return catching_up();
-                }
-                // The old member may have come back while the candidate was catching up.
-                if let Err(reason) = self.check_candidate(candidate, membership).await {
-                    return progress(State::Refused, reason);
-                }
-                tracing::info!(
-                    node = id.number(),
-                    member = id.0,
-                    "a joining node has caught up: promoting it to voter"
-                );
-                self.changes.change_membership(&committed, promotion_change(membership, id)).await;
-            }
-            None => {
-                if let Err(reason) = self.check_candidate(candidate, membership).await {
-                    return progress(State::Refused, reason);
-                }
-                tracing::info!(node = id.number(), member = id.0, "a node is joining with a new data directory");
-                let learner = BTreeMap::from([(id, candidate.member.clone())]);
-                self.changes.change_membership(&committed, ChangeMembers::AddNodes(learner)).await;
-                failpoint!("membership::learner::after", pass);
-            }
+        }
+        // A learner is checked again, because the old member may have come back while the learner was catching up.
+        if let Err(reason) = self.check_candidate(candidate, membership).await {
+            return progress(State::Refused, reason);
+        }
+        if learner.is_some() {
+            tracing::info!(node = id.number(), member = id.0, "a joining node has caught up: promoting it to voter");
+            self.changes.change_membership(&committed, promotion_change(membership, id)).await;
+        } else {
+            tracing::info!(node = id.number(), member = id.0, "a node is joining with a new data directory");
+            let nodes = BTreeMap::from([(id, candidate.member.clone())]);
+            self.changes.change_membership(&committed, ChangeMembers::AddNodes(nodes)).await;
+            failpoint!("membership::learner::after", pass);
         }
         catching_up()
     }
@@ -198,16 +188,14 @@ impl Admission {
                  open the port"
             ));
         }
-        let is_old = |voter: &RaftId| voter.number() == number;
-        let old: Vec<(RaftId, &Member)> =
-            membership.voter_ids().filter(is_old).filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
+        let old: Vec<(RaftId, &Member)> = voter_members(membership).filter(|(id, _)| id.number() == number).collect();
         if old.is_empty() {
             let is_expected = self.transport.address_book.configured().contains(&number)
                 && self.published.state.read().grace_period_left_ms().is_some();
             if !candidate.is_new_node && !is_expected {
                 return Err(format!("the cluster has no node {number}: start this node with --join to add it"));
             }
-            return self.check_can_add_node(number, address, membership).await;
+            return self.check_can_add_node(candidate, membership).await;
         }
         for (id, member) in old {
             let found = self.transport.address_book.find(id, member, &self.transport).await;
@@ -221,19 +209,13 @@ impl Admission {
         }
         Ok(())
     }
-}
 
-impl Admission {
     /// Rejects a new node while any voter lists only itself in `--peers`. That voter would bootstrap a second cluster
     /// if it lost its data directory.
-    async fn check_can_add_node(
-        &self,
-        number: NodeNumber,
-        address: &str,
-        membership: &Membership,
-    ) -> Result<(), String> {
+    async fn check_can_add_node(&self, candidate: &JoinCandidate, membership: &Membership) -> Result<(), String> {
+        let (number, address) = (candidate.id.number(), &candidate.member.peer_address);
         let nodes: BTreeSet<NodeNumber> = membership.voter_ids().map(RaftId::number).chain([number]).collect();
-        for (id, member) in membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?))) {
+        for (id, member) in voter_members(membership) {
             let voter = id.number();
             let listed = if id == self.changes.own_id() {
                 self.transport.address_book.configured()

@@ -91,6 +91,12 @@ impl Bootstrap {
             };
             let should_log = round.is_multiple_of(ROUNDS_PER_LOG);
             let node_id = self.options.node_id;
+            match &step {
+                BootstrapStep::Wait(why) if should_log => tracing::info!(node_id, "not a member yet: {why}"),
+                BootstrapStep::Blocked(why) if should_log => tracing::warn!(node_id, "cluster not formed: {why}"),
+                BootstrapStep::Joining(why) if should_log => tracing::warn!(node_id, "not a member yet: {why}"),
+                _ => {}
+            }
             let membership_state = match step {
                 BootstrapStep::Formed => {
                     self.identity.end_bootstrap();
@@ -99,24 +105,8 @@ impl Bootstrap {
                 }
                 BootstrapStep::Rejected(reason) => return BootstrapOutcome::Rejected(reason),
                 BootstrapStep::RaftIdChanged => return BootstrapOutcome::RaftIdChanged,
-                BootstrapStep::Wait(why) => {
-                    if should_log {
-                        tracing::info!(node_id, "not a member yet: {why}");
-                    }
-                    MembershipState::Bootstrapping(why)
-                }
-                BootstrapStep::Blocked(why) => {
-                    if should_log {
-                        tracing::warn!(node_id, "cluster not formed: {why}");
-                    }
-                    MembershipState::Bootstrapping(why)
-                }
-                BootstrapStep::Joining(why) => {
-                    if should_log {
-                        tracing::warn!(node_id, "not a member yet: {why}");
-                    }
-                    MembershipState::Joining(why)
-                }
+                BootstrapStep::Wait(why) | BootstrapStep::Blocked(why) => MembershipState::Bootstrapping(why),
+                BootstrapStep::Joining(why) => MembershipState::Joining(why),
             };
             *self.membership_state.lock() = membership_state.clone();
             if membership_state == MembershipState::Member {
@@ -147,13 +137,8 @@ impl Bootstrap {
         let has_been_voter = self.identity.has_been_voter();
         // Read the Raft state directly: right after startup, openraft's metrics do not reflect the log yet.
         let status = self.raft.with_raft_state(move |state| {
-            let memberships = &state.membership_state;
-            VoterStatus::from_memberships(
-                own,
-                has_been_voter,
-                memberships.committed().membership(),
-                memberships.effective().membership(),
-            )
+            let (committed, latest) = (state.membership_state.committed(), state.membership_state.effective());
+            VoterStatus::from_memberships(own, has_been_voter, committed.membership(), latest.membership())
         });
         status.await.ok()
     }
@@ -232,15 +217,12 @@ impl Bootstrap {
             return BootstrapStep::Wait("started without --bootstrap; waiting to be added to a cluster".into());
         }
         if !unreachable.is_empty() {
-            return BootstrapStep::Wait(format!(
-                "waiting for all peers to confirm that they are new; unreachable: {}",
-                unreachable.join("; ")
-            ));
+            let reason = "waiting for all peers to confirm that they are new";
+            return BootstrapStep::Wait(format!("{reason}; unreachable: {}", unreachable.join("; ")));
         }
         if self.options.peers.keys().next() != Some(&self.options.node_id) {
-            return BootstrapStep::Wait(
-                "waiting for the node with the lowest ID in --peers to form the cluster".into(),
-            );
+            let reason = "waiting for the node with the lowest ID in --peers to form the cluster";
+            return BootstrapStep::Wait(reason.into());
         }
         if self.options.peers.len() == 1 {
             if let Some(contacting_member) = self.transport.address_book.contacting_member() {
@@ -252,9 +234,7 @@ impl Bootstrap {
             let waited = self.options.clock.monotonic().saturating_sub(self.started_at);
             // A cluster on other machines cannot have this node as a member under a loopback address.
             if waited < SINGLE_NODE_BOOTSTRAP_DELAY && !is_loopback(&self.options.peer_address) {
-                return BootstrapStep::Wait(
-                    "checking whether an existing cluster has this node as a member".to_owned(),
-                );
+                return BootstrapStep::Wait("checking whether an existing cluster has this node as a member".into());
             }
         }
         if let Err(error) = self.check_clocks().await {
@@ -286,18 +266,14 @@ impl Bootstrap {
             ));
         }
         let members: Vec<&pb::Member> = responses.values().flat_map(|response| &response.members).collect();
-        if members.is_empty() {
-            return BootstrapStep::Wait("the cluster is formed; waiting for its leader to contact this node".into());
-        }
         let is_own = |member: &&pb::Member| member.node_id == own.node_id.0 && member.incarnation == own.incarnation;
-        if !own.node_id.is_joined() && members.iter().any(is_own) {
+        if members.is_empty() || (!own.node_id.is_joined() && members.iter().any(is_own)) {
             return BootstrapStep::Wait("the cluster is formed; waiting for its leader to contact this node".into());
         }
         // A restored cluster starts with a single member, which reports the nodes that it expects to join.
         let is_expected = responses.values().any(|response| response.awaited.contains(&self.options.node_id));
-        if let Some(reason) = reason_to_delay_join(&peer_cluster, self.options.peers.len() - 1, responses, unreachable)
-            .filter(|_| !is_expected)
-        {
+        let peer_count = self.options.peers.len() - 1;
+        if !is_expected && let Some(reason) = reason_to_delay_join(&peer_cluster, peer_count, responses, unreachable) {
             return BootstrapStep::Joining(reason);
         }
         if own.node_id.is_joined() {
@@ -316,16 +292,12 @@ impl Bootstrap {
                 "this node's ID is too high to join a cluster: set --node-id to {NODE_NUMBER_MAX} or lower"
             ));
         }
-        match self.identity.assign_joined_id(self.options.clock.unix()) {
-            Ok(()) => {
-                tracing::info!(
-                    node_id = own.node_id.0,
-                    "the cluster already exists and this data directory is new: joining it"
-                );
-                BootstrapStep::RaftIdChanged
-            }
-            Err(error) => BootstrapStep::Joining(format!("cannot write the identity file: {error}")),
+        if let Err(error) = self.identity.assign_joined_id(self.options.clock.unix()) {
+            return BootstrapStep::Joining(format!("cannot write the identity file: {error}"));
         }
+        let node_id = own.node_id.0;
+        tracing::info!(node_id, "the cluster already exists and this data directory is new: joining it");
+        BootstrapStep::RaftIdChanged
     }
 
     /// Initializes the Raft group with this node and the peers in `responses`.

@@ -16,8 +16,6 @@ use parking_lot::Mutex;
 
 use crate::leader::leadership::Leadership;
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
-use crate::raft::Raft;
-use crate::types::clock::Clock;
 use crate::types::{Member, Membership, NodeNumber, RaftId, StoredMembership, Vote};
 
 /// A member that has been unreachable for this long is considered dead.
@@ -32,8 +30,6 @@ const LEARNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) type MembershipChange = ChangeMembers<RaftId, Member>;
 
 pub(crate) struct MembershipChanger {
-    raft: Raft,
-    clock: Clock,
     leadership: Arc<Leadership>,
     /// Serializes membership changes.
     change_lock: tokio::sync::Mutex<()>,
@@ -42,26 +38,20 @@ pub(crate) struct MembershipChanger {
 }
 
 impl MembershipChanger {
-    pub(crate) fn new(raft: Raft, clock: Clock, leadership: Arc<Leadership>) -> Arc<Self> {
-        Arc::new(Self {
-            raft,
-            clock,
-            leadership,
-            change_lock: tokio::sync::Mutex::new(()),
-            leader_since: Mutex::new(None),
-        })
+    pub(crate) fn new(leadership: Arc<Leadership>) -> Arc<Self> {
+        Arc::new(Self { leadership, change_lock: tokio::sync::Mutex::new(()), leader_since: Mutex::new(None) })
     }
 
     /// Returns the latest membership if this node is the leader and that membership is committed. It may be joint.
     pub(crate) fn committed_membership(&self) -> Option<Arc<StoredMembership>> {
-        let metrics = self.raft.server_metrics();
+        let metrics = self.leadership.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let is_committed = metrics.membership_config == metrics.committed_membership_config;
         (metrics.state == ServerState::Leader && is_committed).then(|| Arc::clone(&metrics.membership_config))
     }
 
     pub(crate) fn own_id(&self) -> RaftId {
-        *self.raft.node_id()
+        *self.leadership.raft.node_id()
     }
 
     /// Transfers leadership to the best follower if this node is the leader.
@@ -78,7 +68,7 @@ impl MembershipChanger {
 
     async fn propose(&self, expected_membership: &StoredMembership, change: MembershipChange) {
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *expected_membership.log_id() };
-        let changing = Box::pin(self.raft.change_membership_if(change, false, [unchanged]));
+        let changing = Box::pin(self.leadership.raft.change_membership_if(change, false, [unchanged]));
         match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "failed to change the membership"),
@@ -88,9 +78,9 @@ impl MembershipChanger {
 
     /// Returns the time since a member last responded, capped at the time since this node became the leader.
     pub(crate) fn time_since_contact(&self, member: RaftId) -> Duration {
-        let now = self.clock.monotonic();
+        let now = self.leadership.published.clock.monotonic();
         let time_as_leader = self.leader_since.lock().map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since));
-        let metrics = self.raft.metrics();
+        let metrics = self.leadership.raft.metrics();
         let metrics = metrics.borrow_watched();
         let last_ack = metrics.heartbeat.as_ref().and_then(|last_ack| last_ack.get(&member)?.as_ref());
         last_ack.map_or(time_as_leader, |at| at.elapsed().min(time_as_leader))
@@ -98,7 +88,7 @@ impl MembershipChanger {
 
     /// Returns the member's match index and the leader's last log index.
     pub(crate) fn progress(&self, member: RaftId) -> (u64, u64) {
-        let metrics = self.raft.metrics();
+        let metrics = self.leadership.raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&member)?.as_ref().map(|id| id.index));
         (matched.unwrap_or(0), metrics.last_log_index.unwrap_or(0))
@@ -107,7 +97,7 @@ impl MembershipChanger {
     /// Completes joint configurations and removes dead learners whenever this node is the leader. Returns once openraft
     /// has stopped.
     pub(crate) async fn run(&self) {
-        let mut changes = self.raft.server_metrics();
+        let mut changes = self.leadership.raft.server_metrics();
         loop {
             self.update_leader_since();
             let pause = match self.committed_membership() {
@@ -129,7 +119,7 @@ impl MembershipChanger {
 
     fn update_leader_since(&self) {
         let (is_leader, vote) = {
-            let metrics = self.raft.server_metrics();
+            let metrics = self.leadership.raft.server_metrics();
             let metrics = metrics.borrow_watched();
             (metrics.state == ServerState::Leader, metrics.vote)
         };
@@ -137,7 +127,7 @@ impl MembershipChanger {
         if !is_leader {
             *leader_since = None;
         } else if leader_since.is_none_or(|(known, _)| known != vote) {
-            *leader_since = Some((vote, self.clock.monotonic()));
+            *leader_since = Some((vote, self.leadership.published.clock.monotonic()));
         }
     }
 
@@ -155,9 +145,8 @@ impl MembershipChanger {
     /// Removes unreachable learners, which would otherwise stay in the membership forever. A removed learner that comes
     /// back joins again.
     async fn remove_dead_learners(&self, committed: &StoredMembership) {
-        let dead: BTreeSet<RaftId> = learners(committed.membership())
-            .filter(|learner| self.time_since_contact(*learner) >= DEAD_MEMBER_TIMEOUT)
-            .collect();
+        let is_dead = |learner: &RaftId| self.time_since_contact(*learner) >= DEAD_MEMBER_TIMEOUT;
+        let dead: BTreeSet<RaftId> = committed.membership().learner_ids().filter(is_dead).collect();
         if !dead.is_empty() {
             let nodes: Vec<NodeNumber> = dead.iter().map(|id| id.number()).collect();
             tracing::info!(?nodes, "removing nodes that became unreachable while joining");
@@ -170,18 +159,13 @@ pub(crate) fn is_joint(membership: &Membership) -> bool {
     membership.get_joint_config().len() > 1
 }
 
-fn learners(membership: &Membership) -> impl Iterator<Item = RaftId> + '_ {
-    let voters: BTreeSet<RaftId> = membership.voter_ids().collect();
-    membership.nodes().map(|(id, _)| *id).filter(move |id| !voters.contains(id))
-}
-
 /// Builds the change that promotes a learner and removes all other members with the same node number.
 pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> MembershipChange {
     let is_other = |id: &RaftId| *id != learner && id.number() == learner.number();
     ChangeMembers::Batch(vec![
         ChangeMembers::AddVoterIds(BTreeSet::from([learner])),
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(is_other).collect()),
-        ChangeMembers::RemoveNodes(learners(membership).filter(is_other).collect()),
+        ChangeMembers::RemoveNodes(membership.learner_ids().filter(is_other).collect()),
     ])
 }
 
@@ -190,7 +174,7 @@ pub(crate) fn removal_change(membership: &Membership, number: NodeNumber) -> Mem
     let belongs_to_node = |id: &RaftId| id.number() == number;
     ChangeMembers::Batch(vec![
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(belongs_to_node).collect()),
-        ChangeMembers::RemoveNodes(learners(membership).filter(belongs_to_node).collect()),
+        ChangeMembers::RemoveNodes(membership.learner_ids().filter(belongs_to_node).collect()),
     ])
 }
 

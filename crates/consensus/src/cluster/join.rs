@@ -1,18 +1,17 @@
 //! The joining node's side of a join: a node with a new data directory enters an existing cluster. The leader's side is
 //! `cluster::admission`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_proto::peer as pb;
 use pb::join_progress::State;
 use tonic::Code;
 
-use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, MembershipState};
+use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, MembershipState, PeerResponses};
 use crate::storage::identity::Identity;
 use crate::storage::remedy::CHECK_OTHER_NODES;
 use crate::transport::ConnectionPurpose;
-use crate::types::{Member, NodeNumber, RaftId, StopReason};
+use crate::types::{Member, RaftId, StopReason};
 
 /// How long to wait for each progress update from the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,12 +20,7 @@ const UPDATES_PER_LOG: u32 = 50;
 
 impl Bootstrap {
     /// Sends a join request to the leader and follows the progress updates.
-    pub(super) async fn join(
-        &self,
-        own: Identity,
-        cluster_id: String,
-        responses: &BTreeMap<NodeNumber, pb::IdentifyResponse>,
-    ) -> BootstrapStep {
+    pub(super) async fn join(&self, own: Identity, cluster_id: String, responses: &PeerResponses) -> BootstrapStep {
         let Some((leader, member)) = find_leader(responses) else {
             return BootstrapStep::Joining("waiting for the cluster to elect a leader".to_owned());
         };
@@ -56,12 +50,9 @@ impl Bootstrap {
         while let Ok(Ok(Some(update))) = tokio::time::timeout(PROGRESS_TIMEOUT, progress.message()).await {
             match update.state() {
                 State::CatchingUp => {
-                    let text = format!(
-                        "joining the cluster: {}% of the log received (entry {} of {})",
-                        percent(update.matched, update.last),
-                        update.matched,
-                        update.last
-                    );
+                    let pb::JoinProgress { matched, last, .. } = update;
+                    let share = percent(matched, last);
+                    let text = format!("joining the cluster: {share}% of the log received (entry {matched} of {last})");
                     if update_count.is_multiple_of(UPDATES_PER_LOG) {
                         tracing::info!(node_id = self.options.node_id, "{text}");
                     }
@@ -88,7 +79,7 @@ impl Bootstrap {
 pub(super) fn reason_to_delay_join(
     cluster: &str,
     peers: usize,
-    responses: &BTreeMap<NodeNumber, pb::IdentifyResponse>,
+    responses: &PeerResponses,
     unreachable: &[String],
 ) -> Option<String> {
     let agreeing = responses.values().filter(|response| response.cluster_id.is_some()).count();
@@ -112,7 +103,7 @@ pub(crate) fn percent(applied: u64, last: u64) -> u32 {
 }
 
 /// Returns the leader according to the peers' responses.
-fn find_leader(responses: &BTreeMap<NodeNumber, pb::IdentifyResponse>) -> Option<(RaftId, Member)> {
+fn find_leader(responses: &PeerResponses) -> Option<(RaftId, Member)> {
     responses.values().find_map(|response| {
         // An older build reports only whether it is the leader itself.
         let id = response.leader.or((response.role() == pb::Role::Leader).then_some(response.node_id))?;

@@ -29,37 +29,29 @@ pub(crate) enum RemoveOutcome {
 impl NodeRemover {
     /// Removes a node, including any members left over from its earlier data directories.
     pub(crate) async fn remove(&self, number: NodeNumber) -> RemoveOutcome {
-        let Some(committed) = self.changes.committed_membership().filter(|committed| !is_joint(committed.membership()))
-        else {
-            return RemoveOutcome::NotLeader;
-        };
+        let committed = self.changes.committed_membership().filter(|committed| !is_joint(committed.membership()));
+        let Some(committed) = committed else { return RemoveOutcome::NotLeader };
         let membership = committed.membership();
         let belongs_to_node = |id: &RaftId| id.number() == number;
         if !membership.nodes().any(|(id, _)| belongs_to_node(id)) {
             let nodes: BTreeSet<NodeNumber> = membership.nodes().map(|(id, _)| id.number()).collect();
-            return RemoveOutcome::UnknownNode(format!(
-                "the cluster has no node {number}; its nodes are {}",
-                format_numbers(&nodes)
-            ));
+            let nodes = format_numbers(&nodes);
+            return RemoveOutcome::UnknownNode(format!("the cluster has no node {number}; its nodes are {nodes}"));
         }
         let probes = join_all(membership.nodes().map(|(id, member)| async move {
             let is_up = *id == self.changes.own_id()
                 || self.transport.is_member_at(&self.transport.address_book.address(*id, member), *id, member).await;
             (*id, is_up)
         }));
-        let (voters, learners): (Vec<(RaftId, bool)>, Vec<_>) = {
-            let all: BTreeSet<RaftId> = membership.voter_ids().collect();
-            probes.await.into_iter().partition(|(id, _)| all.contains(id))
-        };
+        let voter_ids: BTreeSet<RaftId> = membership.voter_ids().collect();
+        let (voters, learners): (Vec<_>, Vec<_>) = probes.await.into_iter().partition(|(id, _)| voter_ids.contains(id));
         if let Err(reason) = check_quorum_after_removal(number, &voters) {
             return RemoveOutcome::Rejected(reason);
         }
-        if !voters.iter().any(|(id, _)| belongs_to_node(id))
-            && learners.iter().any(|(id, is_up)| belongs_to_node(id) && *is_up)
-        {
-            return RemoveOutcome::Rejected(format!(
-                "node {number} is joining and would rejoin if removed: stop it first"
-            ));
+        let is_voter = voters.iter().any(|(id, _)| belongs_to_node(id));
+        if !is_voter && learners.iter().any(|(id, is_up)| belongs_to_node(id) && *is_up) {
+            let reason = format!("node {number} is joining and would rejoin if removed: stop it first");
+            return RemoveOutcome::Rejected(reason);
         }
         if belongs_to_node(&self.changes.own_id()) {
             // The leader does not remove itself. The caller retries with the new leader.
@@ -68,10 +60,8 @@ impl NodeRemover {
         }
         tracing::info!(node = number, "removing a node from the cluster");
         self.changes.change_membership(&committed, removal_change(membership, number)).await;
-        let is_removed = self
-            .changes
-            .committed_membership()
-            .is_some_and(|committed| !committed.membership().nodes().any(|(id, _)| belongs_to_node(id)));
+        let after = self.changes.committed_membership();
+        let is_removed = after.is_some_and(|after| !after.nodes().any(|(id, _)| belongs_to_node(id)));
         if is_removed { RemoveOutcome::Removed } else { RemoveOutcome::NotLeader }
     }
 }

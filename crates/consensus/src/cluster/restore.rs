@@ -102,14 +102,10 @@ pub(super) fn find_restored_cluster<'a>(
     Err(RestoreBlocker::OtherCluster { node, cluster: cluster.to_owned() })
 }
 
-/// Searches for a running member of the backed-up cluster at the backup's addresses that are not in `peers`.
-pub(super) async fn find_running_old_member(
-    backup: &Backup,
-    peers: &BTreeMap<NodeNumber, String>,
-    transport: &Transport,
-) -> Option<RestoreBlocker> {
+/// Searches for a running member of the backed-up cluster at the backup's addresses that are not in `--peers`.
+pub(super) async fn find_running_old_member(backup: &Backup, transport: &Transport) -> Option<RestoreBlocker> {
     let lost = backup.cluster.to_string();
-    let other_addresses = backup.addresses().filter(|address| !peers.values().any(|peer| peer == *address));
+    let other_addresses = backup.addresses().filter(|address| !transport.address_book.is_configured(address));
     let requests = other_addresses.map(|address| async move { (address, transport.identify(address).await) });
     join_all(requests).await.into_iter().find_map(|(address, response)| {
         let response = response.ok().filter(|response| response.cluster_id.as_ref() == Some(&lost))?;
@@ -139,7 +135,7 @@ impl Bootstrap {
             return Some(BootstrapStep::Wait(format!("node {first} is restoring the cluster; this node will join it")));
         }
         if let Some(backup) = &restore.backup
-            && let Some(blocker) = find_running_old_member(backup, &self.options.peers, &self.transport).await
+            && let Some(blocker) = find_running_old_member(backup, &self.transport).await
         {
             return Some(BootstrapStep::Blocked(blocker.to_string()));
         }

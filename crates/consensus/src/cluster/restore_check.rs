@@ -15,8 +15,7 @@ use crate::storage::backup::Backup;
 use crate::storage::data_dir::DataDir;
 use crate::storage::debug::{DumpError, backup_from_data_dir};
 use crate::storage::identity::IdentityFile;
-use crate::storage::stop_marker;
-use crate::storage::stop_marker::StopMarker;
+use crate::storage::stop_marker::{self, StopMarker};
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::timing::Timing;
@@ -29,14 +28,8 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
         return Ok(Vec::new());
     };
     let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), Vec::new());
-    let timing = Timing::unmeasured();
-    let transport = Transport::new(
-        Arc::new(IdentityFile::detached(options.node_id)),
-        options.dialer.clone(),
-        book,
-        timing,
-        options.clock.clone(),
-    );
+    let identity = Arc::new(IdentityFile::detached(options.node_id));
+    let transport = Transport::new(identity, options.dialer.clone(), book, Timing::unmeasured(), options.clock.clone());
     // If this marker is present, startup sets the existing data aside first.
     if options.data_dir.is_dir() && stop_marker::read(&options.data_dir, StopMarker::LogConflict)?.is_none() {
         stop_marker::check(&options.data_dir)?;
@@ -78,9 +71,8 @@ async fn clusters_replaced_by(
 async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Transport) -> Vec<String> {
     let peers = options.peers.iter().filter(|(node, _)| **node != options.node_id);
     let requests = peers.map(|(node, address)| async move {
-        let response =
-            transport.identify(address).await.ok().filter(|response| RaftId(response.node_id).number() == *node)?;
-        Some((*node, response))
+        let response = transport.identify(address).await.ok()?;
+        (RaftId(response.node_id).number() == *node).then_some((*node, response))
     });
     let mut responses: PeerResponses = join_all(requests).await.into_iter().flatten().collect();
     let clocks = &transport.clocks;
@@ -91,7 +83,7 @@ async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Tra
     take_restoring_nodes(&mut responses);
     let blocker = match find_restored_cluster(Some(backup), &options.peers, &responses) {
         Ok(Some(_)) => return Vec::new(),
-        Ok(None) => find_running_old_member(backup, &options.peers, transport).await,
+        Ok(None) => find_running_old_member(backup, transport).await,
         Err(blocker) => Some(blocker),
     };
     let blocker = blocker.map(|blocker| match blocker {

@@ -58,19 +58,16 @@ impl FailoverHandle {
     pub(crate) fn start(monitor: LeaderMonitor, stop: CancellationToken) -> Arc<Self> {
         let this = Arc::new(Self { stream_broken: Notify::new() });
         let handle = Arc::clone(&this);
-        spawn(async move {
-            let watching = async {
-                loop {
-                    let probes_max = tokio::select! {
-                        biased;
-                        () = handle.stream_broken.notified() => PROBES_MAX,
-                        () = monitor.wait_for_missed_heartbeats() => 1,
-                    };
-                    monitor.campaign_if_leader_exited(probes_max).await;
-                }
-            };
-            stop.run_until_cancelled(watching).await;
-        });
+        spawn(stop.run_until_cancelled_owned(async move {
+            loop {
+                let probes_max = tokio::select! {
+                    biased;
+                    () = handle.stream_broken.notified() => PROBES_MAX,
+                    () = monitor.wait_for_missed_heartbeats() => 1,
+                };
+                monitor.campaign_if_leader_exited(probes_max).await;
+            }
+        }));
         this
     }
 
@@ -108,7 +105,7 @@ impl LeaderMonitor {
         }
         // A refused connection proves nothing unless the leader has responded at that address before.
         let Some(address) = self.transport.address_book.verified_address(leader) else { return };
-        if !self.transport.is_connection_refused(&address, probes_max).await || self::current_vote(&self.raft) != vote {
+        if !self.transport.is_connection_refused(&address, probes_max).await || current_vote(&self.raft) != vote {
             return;
         }
         tracing::info!(leader = leader.number(), "the leader's process has exited");
@@ -137,7 +134,7 @@ impl LeaderMonitor {
                 let until = turn * (round * followers + position) + offset;
                 tokio::time::sleep(until - waited).await;
                 waited = until;
-                if self::current_vote(&self.raft) != vote || self.raft.trigger().elect(true).await.is_err() {
+                if current_vote(&self.raft) != vote || self.raft.trigger().elect(true).await.is_err() {
                     return;
                 }
             }

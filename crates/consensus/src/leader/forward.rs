@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::apply::commit_notices::UrgentCommit;
-use crate::leader::queue::{COMMAND_BYTES_MAX, PENDING_MAX, Proposal, ProposalResult, ProposerHandle, Reply};
+use crate::leader::queue::{COMMAND_BYTES_MAX, Proposal, ProposalResult, ProposerHandle, Reply};
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::runtime::spawn;
 use crate::types::{Member, RaftId};
@@ -22,11 +22,6 @@ use crate::types::{Member, RaftId};
 const COMMANDS_PER_MESSAGE_MAX: usize = 1_024;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 16;
-
-pub(crate) struct ForwardedProposal {
-    pub(crate) command: Bytes,
-    pub(crate) reply: Reply,
-}
 
 /// Forwards commands to the current leader. Only one stream is open at a time. When the leader changes, the old stream
 /// is closed first and its pending replies are dropped, so late responses from the former leader are ignored.
@@ -46,7 +41,7 @@ struct ForwardProgress {
 struct LeaderStream {
     leader: RaftId,
     member: Member,
-    commands: mpsc::Sender<ForwardedProposal>,
+    commands: ProposerHandle,
 }
 
 impl Forwarder {
@@ -69,32 +64,17 @@ impl Forwarder {
     /// Sends one command to the leader. If `reply` is dropped, the stream broke and the command's outcome is unknown.
     pub(crate) fn forward(&self, leader: RaftId, member: &Member, command: Bytes, reply: Reply) {
         let mut current = self.current.lock();
-        let usable =
-            current.as_ref().is_some_and(|c| c.leader == leader && c.member == *member && !c.commands.is_closed());
-        if !usable {
-            // Dropping the old sender ends the old stream's task, which drops all its pending replies.
-            *current = None;
-            let (commands, receiver) = mpsc::channel(PENDING_MAX);
-            spawn(run_stream(
-                Arc::clone(&self.transport),
-                leader,
-                member.clone(),
-                receiver,
-                Arc::clone(&self.progress),
-            ));
-            *current = Some(LeaderStream { leader, member: member.clone(), commands });
-        }
-        if let Some(current) = current.as_ref()
-            && let Err(error) = current.commands.try_send(ForwardedProposal { command, reply })
-        {
-            // The command was never sent, so it had no effect. A closed channel means that the stream just broke, and
-            // the caller retries on a new one.
-            let (unsent, result) = match error {
-                mpsc::error::TrySendError::Full(unsent) => (unsent, ProposalResult::Busy),
-                mpsc::error::TrySendError::Closed(unsent) => (unsent, ProposalResult::NotLeader),
-            };
-            unsent.reply.send(result);
-        }
+        // Dropping the old sender ends the old stream's task, which drops all its pending replies.
+        current.take_if(|stream| stream.leader != leader || stream.member != *member || stream.commands.is_closed());
+        let stream = current.get_or_insert_with(|| {
+            let (commands, receiver) = ProposerHandle::new();
+            let (transport, progress) = (Arc::clone(&self.transport), Arc::clone(&self.progress));
+            spawn(run_stream(transport, leader, member.clone(), receiver, progress));
+            LeaderStream { leader, member: member.clone(), commands }
+        });
+        // A command that the queue rejects was never sent, so it had no effect. A closed queue means that the stream
+        // just broke, and the caller retries on a new one.
+        stream.commands.propose(Proposal { command, reply });
     }
 }
 
@@ -106,7 +86,7 @@ async fn run_stream(
     transport: Arc<Transport>,
     leader: RaftId,
     member: Member,
-    mut commands: mpsc::Receiver<ForwardedProposal>,
+    mut commands: mpsc::Receiver<Proposal>,
     progress: Arc<ForwardProgress>,
 ) {
     let mut urgent_commit = progress.urgent_commit.subscribe();
@@ -118,8 +98,7 @@ async fn run_stream(
         Err(status) => {
             tracing::debug!(leader = leader.number(), %status, "cannot open a forwarding stream to the leader");
             // After a stale DNS lookup, this connection may point to a different node.
-            transport.drop_connection(&transport.address_book.address(leader, &member), ConnectionPurpose::Forward);
-            transport.address_book.mark_suspect(leader);
+            transport.drop_member_connection(leader, &member, ConnectionPurpose::Forward);
             // No command has been sent yet, so all of them can be retried safely.
             commands.close();
             while let Ok(forwarded) = commands.try_recv() {
@@ -170,7 +149,7 @@ async fn run_stream(
 
 /// Packs commands into messages of bounded size. Skips commands whose callers are no longer waiting.
 pub(crate) fn pack_commands(
-    buffer: &mut Vec<ForwardedProposal>,
+    buffer: &mut Vec<Proposal>,
     pending: &mut PendingReplies,
     next_id: &mut u64,
 ) -> Vec<pb::ForwardRequest> {

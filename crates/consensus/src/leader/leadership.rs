@@ -23,8 +23,8 @@ const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// This node's view of the leader.
 pub(crate) struct Leadership {
-    pub(super) raft: Raft,
-    pub(super) published: Arc<PublishedState>,
+    pub(crate) raft: Raft,
+    pub(crate) published: Arc<PublishedState>,
     pub(super) network: Arc<Network>,
     /// After this long without contact, the leader is considered unknown. Proportional to the election timeout.
     contact_timeout: Duration,
@@ -79,31 +79,27 @@ struct UnconfirmedLeader {
 impl UnconfirmedLeader {
     /// Returns the time since the first call for this term.
     fn since(state: &mut Option<Self>, term: u64, now: Duration) -> Duration {
-        let state = match state {
-            Some(state) if state.term == term => state,
-            _ => state.insert(Self { term, since: now }),
-        };
-        now.saturating_sub(state.since)
+        state.take_if(|state| state.term != term);
+        now.saturating_sub(state.get_or_insert(Self { term, since: now }).since)
     }
 }
 
 impl Leadership {
     pub(crate) fn start(
-        raft: Raft,
-        published: Arc<PublishedState>,
-        network: Arc<Network>,
+        raft: &Raft,
+        published: &Arc<PublishedState>,
+        network: &Arc<Network>,
         election_max: Duration,
         known_leader: KnownLeader,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let contact_timeout = election_max * 2;
         let (commit_history, reported_commit, leader_contact_ms, pauses, manual_transfer_term, commit_latency) =
             Default::default();
         let this = Arc::new(Self {
-            raft,
-            published,
-            network,
-            contact_timeout,
+            raft: raft.clone(),
+            published: Arc::clone(published),
+            network: Arc::clone(network),
+            contact_timeout: election_max * 2,
             known_leader,
             commit_history,
             reported_commit,

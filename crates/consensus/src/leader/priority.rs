@@ -39,9 +39,8 @@ pub(crate) async fn run(leadership: Arc<Leadership>, own_priority: u32) {
         let now = leadership.published.clock.monotonic();
         let may_transfer = leadership.role() == Role::Leader && !leadership.suspends_priorities();
         let Some(since) = schedule.healthy_since(may_transfer.then(|| leadership.term()), now) else { continue };
-        if let Some(preferred) =
-            preferred_leader(own_priority, leadership.network.transport.links.leader_candidates(since))
-        {
+        let candidates = leadership.network.transport.links.leader_candidates(since);
+        if let Some(preferred) = preferred_leader(own_priority, candidates) {
             tracing::info!(to = preferred.number(), "transferring leadership to a node with a higher leader-priority");
             schedule.record_transfer(now);
             transfer_leadership(&leadership, Some(preferred), TransferInitiator::Node).await;

@@ -15,7 +15,7 @@ use crate::leader::leadership::Leadership;
 use crate::options::Tuning;
 use crate::raft::{Raft, membership};
 use crate::transport::links::ProbeReport;
-use crate::transport::{Client, ConnectionPurpose, Transport};
+use crate::transport::{Client, ConnectionPurpose, Transport, is_from_member};
 use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
 use crate::types::{NodeNumber, RaftId, histogram};
 
@@ -113,9 +113,7 @@ impl Prober {
         required_index: Option<u64>,
     ) -> Option<ProbeReport> {
         let membership = membership::latest(&self.raft);
-        membership
-            .get_node(&id)
-            .filter(|member| (id.0, member.incarnation) == (response.node_id, response.incarnation))?;
+        membership.get_node(&id).filter(|member| is_from_member(response, id, member))?;
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         let own_ms = i64::try_from(self.published.clock.unix().saturating_sub(round_trip / 2).as_millis()).ok();
         let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
@@ -141,18 +139,18 @@ impl Prober {
     fn log_clock_skew(&self, reported: &mut bool) {
         let measurements = self.transport.links.measurements();
         let Some(skew_ms) = measurements.clock_skew_ms else { return };
-        let skew_description = measurements.describe_clock_skew();
-        match (&skew_description, *reported) {
-            (Some(skew_description), false) => {
+        let description = measurements.describe_clock_skew();
+        match (&description, *reported) {
+            (Some(description), false) => {
                 tracing::warn!(
                     skew_ms,
-                    "this node's wall clock {skew_description}: check time synchronization on all nodes"
+                    "this node's wall clock {description}: check time synchronization on all nodes"
                 );
             }
             (None, true) => tracing::info!(skew_ms, "this node's wall clock agrees with the other nodes again"),
             _ => {}
         }
-        *reported = skew_description.is_some();
+        *reported = description.is_some();
     }
 }
 

@@ -21,7 +21,6 @@ use leasehold_state_machine::{Command, LeaderStamp, LogTime, codec};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use pacing::Pacing;
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -29,9 +28,8 @@ use crate::apply::published::PublishedState;
 use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::leadership::{Leadership, is_only_voter};
 use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
-use crate::raft::{Raft, membership};
+use crate::raft::membership;
 use crate::storage::identity::IdentityFile;
-use crate::transport::Transport;
 use crate::types::runtime::spawn;
 use crate::types::{BatchBytes, Callback, histogram, leader_id};
 
@@ -59,9 +57,7 @@ const IDLE_THRESHOLD: Duration = Duration::from_millis(5);
 struct RaftStopped;
 
 pub(crate) struct Proposer {
-    raft: Raft,
     published: Arc<PublishedState>,
-    transport: Arc<Transport>,
     leadership: Arc<Leadership>,
     identity: Arc<IdentityFile>,
     bootstrap_command: BootstrapCommand,
@@ -95,9 +91,7 @@ impl Proposer {
     ) -> ProposerHandle {
         let (handle, proposals) = ProposerHandle::new();
         let proposer = Self {
-            raft: leadership.raft.clone(),
             published: Arc::clone(&leadership.published),
-            transport: Arc::clone(&leadership.network.transport),
             leadership,
             identity,
             bootstrap_command,
@@ -120,7 +114,7 @@ impl Proposer {
 
     async fn run(mut self) {
         let stop = self.stop.clone();
-        let mut leadership = self.raft.server_metrics();
+        let mut leadership = self.leadership.raft.server_metrics();
         while !stop.is_cancelled() {
             let leader = self.sync_leadership();
             if leader.is_none() {
@@ -178,7 +172,7 @@ impl Proposer {
     fn current_leader_stamp(&self) -> Option<LeaderStamp> {
         // Use the metrics that wake this task. `as_leader` reads other metrics, which openraft publishes later, so it
         // could return a stale result on wake-up and this task would sleep through its leadership.
-        let metrics = self.raft.server_metrics();
+        let metrics = self.leadership.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let vote = &metrics.vote;
         // Check the server state too: a restarted leader still has its own committed vote and has applied its own
@@ -215,7 +209,7 @@ impl Proposer {
     }
 
     fn pacing_delay(&mut self) -> Option<Duration> {
-        if self.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD {
+        if self.leadership.network.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD {
             return None;
         }
         let now = self.published.clock.monotonic();
@@ -244,9 +238,9 @@ impl Proposer {
         {
             return;
         }
-        let acked =
-            || self.raft.as_leader().ok()?.last_quorum_acked().map(|acked| monotonic.saturating_sub(acked.elapsed()));
-        let contact_at = if is_only_voter(&self.raft) { Some(monotonic) } else { acked() };
+        let raft = &self.leadership.raft;
+        let acked = || Some(monotonic.saturating_sub(raft.as_leader().ok()?.last_quorum_acked()?.elapsed()));
+        let contact_at = if is_only_voter(raft) { Some(monotonic) } else { acked() };
         if let Some(contact_at) = contact_at.filter(|contact_at| *contact_at > self.last_quorum_contact_at) {
             self.last_quorum_contact_at = contact_at;
             self.published.log_clock.leader.lock().record_quorum_contact(self.published.now(), contact_at, true);
@@ -258,9 +252,8 @@ impl Proposer {
     fn time_until_tick(&mut self) -> Option<Duration> {
         let monotonic = self.published.clock.monotonic();
         if self.needs_bootstrap() {
-            return Some(
-                (self.last_entry_at + RETRY_DELAY_MIN).max(self.bootstrap_not_before).saturating_sub(monotonic),
-            );
+            let due_at = (self.last_entry_at + RETRY_DELAY_MIN).max(self.bootstrap_not_before);
+            return Some(due_at.saturating_sub(monotonic));
         }
         let deadline = self.published.earliest_deadline()?;
         self.update_quorum_contact(monotonic);
@@ -289,7 +282,7 @@ impl Proposer {
     /// Encodes the bootstrap command. Returns `None` if the cluster cannot be bootstrapped yet.
     fn encode_bootstrap(&mut self) -> Option<Bytes> {
         let cluster = self.identity.get().cluster?;
-        let unix = self.transport.clocks.median_or_own();
+        let unix = self.leadership.network.transport.clocks.median_or_own();
         let operation = match self.bootstrap_command.operation(cluster, unix, self.bootstrap_level()) {
             Ok(operation) => operation,
             Err(error) => {
@@ -303,7 +296,7 @@ impl Proposer {
 
     /// Returns the highest format level that all initial members support.
     fn bootstrap_level(&self) -> u32 {
-        let membership = membership::latest(&self.raft);
+        let membership = membership::latest(&self.leadership.raft);
         membership.nodes().map(|(_, member)| member.level_max).fold(self.published.level_guard.level_max(), u32::min)
     }
 
@@ -312,9 +305,9 @@ impl Proposer {
     async fn propose_entry(&mut self) -> Result<bool, RaftStopped> {
         let needs_bootstrap = self.needs_bootstrap();
         if needs_bootstrap {
-            self.transport.clocks.wait_for_readings().await;
+            self.leadership.network.transport.clocks.wait_for_readings().await;
         } else if let Some(leader) = self.leader_stamp {
-            self.counters.update_target(&self.published, &self.transport.clocks, leader).await;
+            self.counters.update_target(&self.published, &self.leadership.network.transport.clocks, leader).await;
         }
         let monotonic = self.published.clock.monotonic();
         let bootstrap =
@@ -358,20 +351,14 @@ impl Proposer {
             replies.insert(0, Reply::discard());
         }
         failpoint!("propose::entry::before", pass);
-        self.write(at, leader, &commands, replies, is_expensive).await?;
+        self.write(at, leader, ProposalBatch { commands, replies, is_expensive }).await?;
         failpoint!("propose::entry::after", pass);
         Ok(true)
     }
 
-    async fn write(
-        &self,
-        at: LogTime,
-        leader: LeaderStamp,
-        commands: &[Bytes],
-        replies: Vec<Reply>,
-        is_expensive: bool,
-    ) -> Result<(), RaftStopped> {
-        let bytes = codec::encode_batch(at, leader, commands);
+    async fn write(&self, at: LogTime, leader: LeaderStamp, batch: ProposalBatch) -> Result<(), RaftStopped> {
+        let ProposalBatch { commands, replies, is_expensive } = batch;
+        let bytes = codec::encode_batch(at, leader, &commands);
         let in_flight = Arc::clone(&self.in_flight);
         in_flight.entries.fetch_add(1, Ordering::AcqRel);
         in_flight.commands.fetch_add(commands.len(), Ordering::AcqRel);
@@ -379,10 +366,11 @@ impl Proposer {
         // If openraft stops, it drops the callback without calling it. Dropping `entry` then updates the in-flight
         // counts.
         let (proposed_at, leadership) = (histogram::now(), Arc::clone(&self.leadership));
-        let (commands, replies) = (commands.len(), Mutex::new(replies));
-        let entry = EntryInFlight { in_flight, commands, is_expensive, replies, proposed_at, leadership };
+        let entry =
+            EntryInFlight { in_flight, commands: commands.len(), is_expensive, replies, proposed_at, leadership };
         let callback = Callback(Box::new(move |result| entry.complete(result)));
-        self.raft.write(BatchBytes(bytes)).with_leader(leader_id(leader)).responder(callback).await.map_err(|error| {
+        let request = self.leadership.raft.write(BatchBytes(bytes)).with_leader(leader_id(leader));
+        request.responder(callback).await.map_err(|error| {
             if !self.stop.is_cancelled() {
                 tracing::error!(%error, "raft no longer accepts entries");
             }

@@ -111,17 +111,21 @@ pub(crate) struct Proposal {
     pub(crate) reply: Reply,
 }
 
-/// The sending end of the proposer's queue. Cheap to clone.
+/// The sending end of the proposer's queue, or of the queue for a forwarding stream. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ProposerHandle {
     proposals: mpsc::Sender<Proposal>,
 }
 
 impl ProposerHandle {
-    /// Creates a queue. Returns the handle and the proposer's receiving end.
+    /// Creates a queue. Returns the handle and the receiving end.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Proposal>) {
         let (proposals, receiver) = mpsc::channel(PENDING_MAX);
         (Self { proposals }, receiver)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.proposals.is_closed()
     }
 
     /// Queues a command. If the queue is full, replies with `Busy` immediately.

@@ -13,12 +13,10 @@ use openraft::LinearizerOption;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::published::PublishedState;
 use crate::leader::leadership::Leadership;
 use crate::leader::queue::PENDING_MAX;
-use crate::raft::Raft;
 use crate::raft::compat::stale_quorum::QuorumChecker;
-use crate::transport::{ConnectionPurpose, Transport};
+use crate::transport::ConnectionPurpose;
 use crate::types::RaftId;
 use crate::types::runtime::spawn;
 
@@ -46,14 +44,7 @@ pub(crate) struct ReadIndex {
 }
 
 impl ReadIndex {
-    pub(crate) fn start(
-        raft: Raft,
-        published: Arc<PublishedState>,
-        leadership: Arc<Leadership>,
-        transport: Arc<Transport>,
-        quorum: Arc<QuorumChecker>,
-        stop: CancellationToken,
-    ) -> Self {
+    pub(crate) fn start(leadership: Arc<Leadership>, quorum: Arc<QuorumChecker>, stop: CancellationToken) -> Self {
         let (sender, mut receiver) = mpsc::channel(PENDING_MAX);
         spawn(async move {
             let mut round: Vec<oneshot::Sender<Option<ReadPoint>>> = Vec::new();
@@ -61,8 +52,8 @@ impl ReadIndex {
                 if count == 0 {
                     break;
                 }
-                let request = request_read_point(&raft, &published, &leadership, &transport, &quorum);
-                let result = tokio::time::timeout(transport.timing.call_timeout(ROUND_TIMEOUT), request).await;
+                let timeout = leadership.network.transport.timing.call_timeout(ROUND_TIMEOUT);
+                let result = tokio::time::timeout(timeout, request_read_point(&leadership, &quorum)).await;
                 let point = result.ok().flatten();
                 for waiter in round.drain(..) {
                     // The reader may have been canceled.
@@ -88,14 +79,11 @@ impl ReadIndex {
 
 /// Waits until this node has applied everything that a read starting now must observe. `request_point` requests a read
 /// point from the leader.
-pub(crate) async fn wait_for_barrier<A>(
+pub(crate) async fn wait_for_barrier<A: Future<Output = Option<ReadPoint>>>(
     request_point: impl Fn() -> A,
     mut leader: watch::Receiver<Option<RaftId>>,
     mut applied: watch::Receiver<u64>,
-) -> Option<LogTime>
-where
-    A: Future<Output = Option<ReadPoint>>,
-{
+) -> Option<LogTime> {
     loop {
         leader.borrow_and_update();
         let Some(point) = request_point().await else {
@@ -113,17 +101,12 @@ where
     }
 }
 
-async fn request_read_point(
-    raft: &Raft,
-    published: &PublishedState,
-    leadership: &Leadership,
-    transport: &Transport,
-    quorum: &QuorumChecker,
-) -> Option<ReadPoint> {
+async fn request_read_point(leadership: &Leadership, quorum: &QuorumChecker) -> Option<ReadPoint> {
     let (leader, member) = leadership.current_leader()?;
-    if leader == *raft.node_id() {
-        return confirm_as_leader(raft, published, quorum).await;
+    if leader == *leadership.raft.node_id() {
+        return confirm_as_leader(leadership, quorum).await;
     }
+    let transport = &leadership.network.transport;
     let mut client = transport.member_client(leader, &member, ConnectionPurpose::Control).ok()?;
     let request = transport.request(leader, &member, pb::ReadIndexRequest {});
     let result = client.read_index(request).await.inspect_err(|_| transport.address_book.mark_suspect(leader));
@@ -132,11 +115,8 @@ async fn request_read_point(
 }
 
 /// Computes a read point on the leader, after a quorum has confirmed its leadership during this call.
-pub(crate) async fn confirm_as_leader(
-    raft: &Raft,
-    published: &PublishedState,
-    quorum: &QuorumChecker,
-) -> Option<ReadPoint> {
+pub(crate) async fn confirm_as_leader(leadership: &Leadership, quorum: &QuorumChecker) -> Option<ReadPoint> {
+    let Leadership { raft, published, .. } = leadership;
     // If this node starts a new leadership after this line, the index is still correct, but the quorum will not confirm
     // this vote.
     let vote = quorum.own_vote().await?;

@@ -61,9 +61,8 @@ pub(crate) async fn transfer_leadership(
         let _pause = ProposalPause::new(leadership);
         let timeout = |base| leadership.network.transport.timing.call_timeout(base);
         if tokio::time::timeout(timeout(CATCH_UP_TIMEOUT), wait_until_caught_up(raft, successor)).await.is_ok() {
-            let _in_time =
-                tokio::time::timeout(timeout(ELECTION_TIMEOUT), trigger_and_wait(leadership, successor, initiator))
-                    .await;
+            let election = trigger_and_wait(leadership, successor, initiator);
+            let _in_time = tokio::time::timeout(timeout(ELECTION_TIMEOUT), election).await;
         } else {
             let successor = successor.number();
             tracing::warn!(

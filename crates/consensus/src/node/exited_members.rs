@@ -24,8 +24,7 @@ impl Node {
         });
         let probes = join_all(probes).await;
         let running: BTreeSet<NodeNumber> = probes.iter().filter(|(_, refused)| !refused).map(|(id, _)| *id).collect();
-        let exited: BTreeSet<NodeNumber> =
-            probes.into_iter().map(|(id, _)| id).filter(|id| !running.contains(id)).collect();
-        exited.into_iter().collect()
+        let probed: BTreeSet<NodeNumber> = probes.iter().map(|(id, _)| *id).collect();
+        probed.difference(&running).copied().collect()
     }
 }

@@ -67,7 +67,7 @@ use crate::storage::identity::IdentityFile;
 use crate::storage::log::LogStore;
 use crate::transport::Transport;
 use crate::types::clock::deadline_after;
-use crate::types::{Member, NodeNumber, RaftId, ReadError, StopReason};
+use crate::types::{Member, NodeNumber, RaftId, ReadError, StopReason, voter_members};
 
 /// The delay between attempts to reach a leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -301,13 +301,10 @@ impl Node {
         let members = instance.query_members().await;
         let membership_state = instance.membership_state.lock().clone();
         let restriction = instance.grace_period_reason().or_else(|| instance.restriction_reason());
+        let foreign_nodes = instance.integrity.state().foreign_cluster.describe();
         ClusterStatus {
             // Advice about the number of nodes would be misleading while some have yet to join.
-            advice: if restriction.is_some() {
-                None
-            } else {
-                status::advice(&members, access_required, instance.integrity.state().foreign_cluster.describe())
-            },
+            advice: if restriction.is_some() { None } else { status::advice(&members, access_required, foreign_nodes) },
             problem: status::describe_problem(leader, &membership_state, &members).or(restriction),
             failures_tolerated: status::failures_tolerated(&members, required_index),
             cluster,
@@ -327,27 +324,17 @@ impl Node {
         let time = self.instance.transport.clocks.median_or_own();
         self.read_barrier(deadline).await?;
         let instance = self.instance();
-        let members = {
-            let membership = membership::latest(&instance.raft);
-            let book = &instance.transport.address_book;
-            let own = *instance.raft.node_id();
-            let address =
-                |id, member: &Member| if id == own { book.own_address.clone() } else { book.address(id, member) };
-            let voters = membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?)));
-            voters.map(|(id, member)| (id.number(), address(id, member))).collect()
-        };
+        let (membership, book) = (membership::latest(&instance.raft), &instance.transport.address_book);
+        let own = *instance.raft.node_id();
+        let address = |id, member: &Member| if id == own { book.own_address.clone() } else { book.address(id, member) };
+        let voters = voter_members(membership.membership());
+        let members = voters.map(|(id, member)| (id.number(), address(id, member))).collect();
         let mut scan = LongestLeaseScan::new(&self.state());
         while scan.scan_next_chunk(&self.state()) {
             tokio::task::consume_budget().await;
         }
         let state = self.state();
-        Ok(Backup::from_state(
-            &state,
-            scan.finish(&state),
-            time,
-            members,
-            instance.transport.address_book.past_addresses(),
-        ))
+        Ok(Backup::from_state(&state, scan.finish(&state), time, members, book.past_addresses()))
     }
 
     /// Raises the format level to `level`, or by default to the highest level that every member supports.
@@ -400,12 +387,11 @@ impl RaftInstance {
 
     /// Queries all members for their state, with a short timeout.
     async fn query_members(&self) -> Vec<status::NodeState> {
-        let own_id = *self.raft.node_id();
         let membership = membership::latest(&self.raft);
         let members: Vec<(RaftId, Member)> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
         let own = status::NodeState {
             id: self.options.node_id,
-            raft_id: own_id,
+            raft_id: *self.raft.node_id(),
             is_voter: false,
             address: self.options.client_address.clone(),
             peer_address: self.options.peer_address.clone(),

@@ -51,21 +51,17 @@ impl RaftInstance {
 
     /// Returns the error for a command that could not be sent to any leader.
     pub(super) fn no_leader_submit_error(&self) -> SubmitError {
-        match self.joining_reason() {
-            Some(reason) => SubmitError::NotReady { reason },
-            None => {
-                SubmitError::NoLeader { retry_after: self.options.tuning.election_max, reason: self.no_leader_reason() }
-            }
+        if let Some(reason) = self.joining_reason() {
+            return SubmitError::NotReady { reason };
         }
+        SubmitError::NoLeader { retry_after: self.options.tuning.election_max, reason: self.no_leader_reason() }
     }
 
     /// Returns the error for a read that no leader confirmed.
     pub(super) fn no_leader_read_error(&self) -> ReadError {
-        match self.joining_reason() {
-            Some(reason) => ReadError::NotReady { reason },
-            None => {
-                ReadError::NoLeader { retry_after: self.options.tuning.election_max, reason: self.no_leader_reason() }
-            }
+        if let Some(reason) = self.joining_reason() {
+            return ReadError::NotReady { reason };
         }
+        ReadError::NoLeader { retry_after: self.options.tuning.election_max, reason: self.no_leader_reason() }
     }
 }

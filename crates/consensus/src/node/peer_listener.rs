@@ -1,18 +1,22 @@
 //! The listener for peer connections. It stays open when the node's Raft id changes; only the service behind it is
 //! replaced.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use leasehold_platform::net::Listener;
-use leasehold_proto::peer as pb;
-use leasehold_proto::peer::peer_server::{Peer, PeerServer};
+use leasehold_proto::peer::peer_server::{self, PeerServer};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::NamedService;
+use tonic::transport::{self, Server};
 
-use crate::node::peer_service::{PeerService, ResponseStream};
+use crate::node::peer_service::PeerService;
 use crate::transport::PEER_MESSAGE_BYTES_MAX;
 
 /// How long a new connection may take to send its first byte. The client listeners use the same limit.
@@ -27,27 +31,17 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delegates each RPC to the current service. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct PeerListener(Arc<Mutex<Option<PeerService>>>);
+pub(crate) struct PeerListener(Arc<Mutex<Option<PeerServer<PeerService>>>>);
 
 impl PeerListener {
     pub(crate) fn set_service(&self, service: PeerService) {
-        *self.0.lock() = Some(service);
-    }
-
-    fn service(&self) -> Result<PeerService, Status> {
-        self.0.lock().clone().ok_or_else(|| Status::unavailable("this node is starting"))
+        let server = PeerServer::new(service).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        *self.0.lock() = Some(server.max_encoding_message_size(PEER_MESSAGE_BYTES_MAX));
     }
 
     /// Serves peers until `stop` is canceled, which also ends all open streams. Connections that are still open after
     /// `SHUTDOWN_TIMEOUT` are abandoned.
-    pub(crate) async fn serve(
-        self,
-        listener: Listener,
-        stop: CancellationToken,
-    ) -> Result<(), tonic::transport::Error> {
-        let peers = PeerServer::new(self)
-            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
+    pub(crate) async fn serve(self, listener: Listener, stop: CancellationToken) -> Result<(), transport::Error> {
         let server = Server::builder()
             .initial_stream_window_size(8 << 20)
             .initial_connection_window_size(16 << 20)
@@ -56,7 +50,7 @@ impl PeerListener {
             .http2_max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-            .add_service(peers)
+            .add_service(self)
             .serve_with_incoming_shutdown(listener.incoming(FIRST_BYTE_TIMEOUT), stop.clone().cancelled_owned());
         let shutdown_timeout = async {
             stop.cancelled().await;
@@ -69,65 +63,23 @@ impl PeerListener {
     }
 }
 
-type RpcResult<T> = Result<Response<T>, Status>;
+impl NamedService for PeerListener {
+    const NAME: &'static str = peer_server::SERVICE_NAME;
+}
 
-#[tonic::async_trait]
-impl Peer for PeerListener {
-    type AppendStream = ResponseStream<pb::AppendResponse>;
-    type ForwardStream = ResponseStream<pb::ForwardResponse>;
-    type JoinStream = ResponseStream<pb::JoinProgress>;
+impl Service<http::Request<Body>> for PeerListener {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
 
-    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> RpcResult<pb::IdentifyResponse> {
-        self.service()?.identify(request).await
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
-    async fn append(&self, request: Request<Streaming<pb::AppendRequest>>) -> RpcResult<Self::AppendStream> {
-        self.service()?.append(request).await
-    }
-
-    async fn vote(&self, request: Request<pb::VoteRequest>) -> RpcResult<pb::VoteResponse> {
-        self.service()?.vote(request).await
-    }
-
-    async fn install_snapshot(
-        &self,
-        request: Request<Streaming<pb::SnapshotChunk>>,
-    ) -> RpcResult<pb::InstallSnapshotResponse> {
-        self.service()?.install_snapshot(request).await
-    }
-
-    async fn transfer_leader(
-        &self,
-        request: Request<pb::TransferLeaderRequest>,
-    ) -> RpcResult<pb::TransferLeaderResponse> {
-        self.service()?.transfer_leader(request).await
-    }
-
-    async fn forward(&self, request: Request<Streaming<pb::ForwardRequest>>) -> RpcResult<Self::ForwardStream> {
-        self.service()?.forward(request).await
-    }
-
-    async fn state_hashes(&self, request: Request<pb::StateHashesRequest>) -> RpcResult<pb::StateHashesResponse> {
-        self.service()?.state_hashes(request).await
-    }
-
-    async fn hand_over(&self, request: Request<pb::HandOverRequest>) -> RpcResult<pb::HandOverResponse> {
-        self.service()?.hand_over(request).await
-    }
-
-    async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> RpcResult<pb::ReadIndexResponse> {
-        self.service()?.read_index(request).await
-    }
-
-    async fn remove(&self, request: Request<pb::RemoveRequest>) -> RpcResult<pb::RemoveResponse> {
-        self.service()?.remove(request).await
-    }
-
-    async fn retire(&self, request: Request<pb::RetireRequest>) -> RpcResult<pb::RetireResponse> {
-        self.service()?.retire(request).await
-    }
-
-    async fn join(&self, request: Request<pb::JoinRequest>) -> RpcResult<Self::JoinStream> {
-        self.service()?.join(request).await
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        match &mut *self.0.lock() {
+            Some(server) => server.call(request),
+            None => Box::pin(async { Ok(Status::unavailable("this node is starting").into_http()) }),
+        }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use leasehold_failpoints::failpoint;
-use leasehold_proto::peer as pb;
 use leasehold_proto::peer::peer_server::Peer;
+use leasehold_proto::peer::{self as pb, InstallSnapshotResponse, SnapshotChunk};
 use leasehold_state_machine::storage::{SnapshotError, SnapshotReceiver};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
@@ -45,7 +45,6 @@ use crate::types::{LogId, RaftId};
 const OUTCOMES_PER_MESSAGE_MAX: usize = 1_024;
 
 /// The peer gRPC service for one Raft id.
-#[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<PublishedState>,
@@ -144,10 +143,8 @@ impl PeerService {
     fn followers(&self) -> Vec<RaftId> {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        let is_own_entry = |last: &LogId| {
-            self.published.log_clock.is_leader_in(last.leader_id.term.0)
-                && last.leader_id.node_id == *self.raft.node_id()
-        };
+        let (clock, own) = (&self.published.log_clock, *self.raft.node_id());
+        let is_own_entry = |last: &LogId| clock.is_leader_in(last.leader_id.term.0) && last.leader_id.node_id == own;
         let progress = metrics.replication.iter().flatten();
         progress.filter(|(_, last)| last.as_ref().is_some_and(is_own_entry)).map(|(id, _)| *id).collect()
     }
@@ -158,14 +155,10 @@ impl PeerService {
         metrics.membership_config.membership().get_node(&node).map(|member| member.incarnation)
     }
 
-    async fn receive_snapshot(
-        &self,
-        mut chunks: Streaming<pb::SnapshotChunk>,
-    ) -> Result<pb::InstallSnapshotResponse, Status> {
+    async fn receive_snapshot(&self, mut chunks: Streaming<SnapshotChunk>) -> Result<InstallSnapshotResponse, Status> {
         let _guard = self.snapshot_lock.lock().await;
-        let header = match chunks.message().await?.and_then(|chunk| chunk.part) {
-            Some(pb::snapshot_chunk::Part::Head(header)) => header,
-            _ => return Err(Status::invalid_argument("a snapshot must begin with its header")),
+        let Some(pb::snapshot_chunk::Part::Head(header)) = chunks.message().await?.and_then(|chunk| chunk.part) else {
+            return Err(Status::invalid_argument("a snapshot must begin with its header"));
         };
         let vote = convert::vote_from_pb(header.vote).map_err(malformed_status)?;
         let dir = self.snapshots.dir.clone();
@@ -188,7 +181,7 @@ impl PeerService {
         let snapshot = applier::to_raft_snapshot(file).map_err(|error| Status::internal(error.to_string()))?;
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal_status)?;
         failpoint!("peer_snapshot::answer::before", pass);
-        Ok(pb::InstallSnapshotResponse { vote: Some(convert::vote_to_pb(response.vote)) })
+        Ok(InstallSnapshotResponse { vote: Some(convert::vote_to_pb(response.vote)) })
     }
 }
 
@@ -209,7 +202,8 @@ fn fatal_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft has stopped: {error}"))
 }
 
-pub(crate) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type RpcResult<T> = Result<Response<T>, Status>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Peer for PeerService {
@@ -217,7 +211,7 @@ impl Peer for PeerService {
     type ForwardStream = ResponseStream<pb::ForwardResponse>;
     type JoinStream = ResponseStream<pb::JoinProgress>;
 
-    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Result<Response<pb::IdentifyResponse>, Status> {
+    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> RpcResult<pb::IdentifyResponse> {
         self.record_sender_address(request.metadata());
         let requester = parse_peer_header(request.metadata(), FROM_HEADER).map(|from| from.node);
         let promise = requester.ok().and_then(|requester| self.network.acks.get(requester));
@@ -229,15 +223,11 @@ impl Peer for PeerService {
         let leader = self.leadership.known_leader().borrow().map(|id| id.0);
         let in_grace_period = self.published.state.read().grace_period_left_ms().is_some();
         let replaced = self.published.replaced_cluster_ids();
-        let awaited = if in_grace_period {
-            grace_period::missing_voters(&self.raft, &self.transport.address_book)
-        } else {
-            Vec::new()
-        };
+        let book = &self.transport.address_book;
+        let awaited = if in_grace_period { grace_period::missing_voters(&self.raft, book) } else { Vec::new() };
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let committed = &metrics.committed_membership_config;
-        let book = &self.transport.address_book;
         let members = metrics.membership_config.membership().nodes().map(|(id, member)| pb::Member {
             node_id: id.0,
             incarnation: member.incarnation,
@@ -256,13 +246,13 @@ impl Peer for PeerService {
             leader,
             membership_at: committed.log_id().map(|id| id.index),
             voters: committed.membership().voter_ids().map(|id| id.0).collect(),
-            listed: self.transport.address_book.configured(),
+            listed: book.configured(),
             founds_anew: pending_cluster.is_some(),
             awaited,
             replaced,
             encryption: self.transport.encryption().to_owned(),
             secrets: self.transport.secrets(),
-            redis_address: self.transport.address_book.redis_address(),
+            redis_address: book.redis_address(),
             promise,
             last: self.log.vote_and_last().1.map(convert::log_id_to_pb),
             followers: self.followers().iter().map(|id| id.0).collect(),
@@ -274,10 +264,7 @@ impl Peer for PeerService {
         }))
     }
 
-    async fn append(
-        &self,
-        request: Request<Streaming<pb::AppendRequest>>,
-    ) -> Result<Response<Self::AppendStream>, Status> {
+    async fn append(&self, request: Request<Streaming<pb::AppendRequest>>) -> RpcResult<Self::AppendStream> {
         self.check_sender(request.metadata())?;
         self.integrity.check_stream(parse_peer_header(request.metadata(), FROM_HEADER)?.node).await?;
         let integrity = Arc::clone(&self.integrity);
@@ -315,20 +302,16 @@ impl Peer for PeerService {
         } else {
             self.raft.stream_append(requests).right_stream()
         };
-        let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| match result {
-            Ok(result) => {
-                failpoint!("peer_append::answer::before", pass);
-                Ok(pb::AppendResponse {
-                    without_memory: response_network.memory.is_full(),
-                    ..convert::append_result_to_pb(result)
-                })
-            }
-            Err(error) => Err(fatal_status(error)),
+        let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| {
+            let result = result.map_err(fatal_status)?;
+            failpoint!("peer_append::answer::before", pass);
+            let without_memory = response_network.memory.is_full();
+            Ok(pb::AppendResponse { without_memory, ..convert::append_result_to_pb(result) })
         });
         Ok(Response::new(Box::pin(responses)))
     }
 
-    async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
+    async fn vote(&self, request: Request<pb::VoteRequest>) -> RpcResult<pb::VoteResponse> {
         self.check_sender(request.metadata())?;
         let message = request.into_inner();
         let pre_vote = message.pre_vote;
@@ -344,10 +327,7 @@ impl Peer for PeerService {
         Ok(Response::new(pb::VoteResponse { unix_ms, ..convert::vote_response_to_pb(&response) }))
     }
 
-    async fn install_snapshot(
-        &self,
-        request: Request<Streaming<pb::SnapshotChunk>>,
-    ) -> Result<Response<pb::InstallSnapshotResponse>, Status> {
+    async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> RpcResult<InstallSnapshotResponse> {
         self.check_sender(request.metadata())?;
         self.integrity.check_stream(parse_peer_header(request.metadata(), FROM_HEADER)?.node).await?;
         let result = self.unless_stopped(self.receive_snapshot(request.into_inner())).await;
@@ -360,7 +340,7 @@ impl Peer for PeerService {
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
-    ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
+    ) -> RpcResult<pb::TransferLeaderResponse> {
         self.check_sender(request.metadata())?;
         let message = request.into_inner();
         let from = convert::vote_from_pb(message.from).map_err(malformed_status)?;
@@ -376,10 +356,7 @@ impl Peer for PeerService {
         Ok(Response::new(pb::TransferLeaderResponse {}))
     }
 
-    async fn forward(
-        &self,
-        request: Request<Streaming<pb::ForwardRequest>>,
-    ) -> Result<Response<Self::ForwardStream>, Status> {
+    async fn forward(&self, request: Request<Streaming<pb::ForwardRequest>>) -> RpcResult<Self::ForwardStream> {
         self.check_sender(request.metadata())?;
         let mut commands = request.into_inner();
         let (to, mut results) = mpsc::unbounded_channel();
@@ -411,28 +388,21 @@ impl Peer for PeerService {
         Ok(Response::new(Box::pin(responses.take_until(self.stop.clone().cancelled_owned()))))
     }
 
-    async fn state_hashes(
-        &self,
-        request: Request<pb::StateHashesRequest>,
-    ) -> Result<Response<pb::StateHashesResponse>, Status> {
+    async fn state_hashes(&self, request: Request<pb::StateHashesRequest>) -> RpcResult<pb::StateHashesResponse> {
         self.check_sender(request.metadata())?;
         Ok(Response::new(hashes::build_response(&self.published, request.into_inner().after)))
     }
 
-    async fn hand_over(&self, request: Request<pb::HandOverRequest>) -> Result<Response<pb::HandOverResponse>, Status> {
+    async fn hand_over(&self, request: Request<pb::HandOverRequest>) -> RpcResult<pb::HandOverResponse> {
         self.check_sender(request.metadata())?;
         let successor = Some(RaftId(request.into_inner().to));
         let leader = transfer_leadership(&self.leadership, successor, TransferInitiator::Operator).await.map(|id| id.0);
         Ok(Response::new(pb::HandOverResponse { leader }))
     }
 
-    async fn read_index(
-        &self,
-        request: Request<pb::ReadIndexRequest>,
-    ) -> Result<Response<pb::ReadIndexResponse>, Status> {
+    async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> RpcResult<pb::ReadIndexResponse> {
         self.check_sender(request.metadata())?;
-        let confirm =
-            async { Ok(read_index::confirm_as_leader(&self.raft, &self.published, &self.quorum_checker).await) };
+        let confirm = async { Ok(read_index::confirm_as_leader(&self.leadership, &self.quorum_checker).await) };
         let point = self.unless_stopped(confirm).await?;
         if let Some(point) = point {
             self.published.urgent_commit.raise(point.index);
@@ -442,7 +412,7 @@ impl Peer for PeerService {
         Ok(Response::new(pb::ReadIndexResponse { index: point.map(|point| point.index), clock_ms }))
     }
 
-    async fn remove(&self, request: Request<pb::RemoveRequest>) -> Result<Response<pb::RemoveResponse>, Status> {
+    async fn remove(&self, request: Request<pb::RemoveRequest>) -> RpcResult<pb::RemoveResponse> {
         use pb::remove_response::Outcome as Wire;
         self.check_sender(request.metadata())?;
         let removing = async { Ok(Box::pin(self.remover.remove(request.into_inner().node)).await) };
@@ -455,14 +425,14 @@ impl Peer for PeerService {
         Ok(Response::new(pb::RemoveResponse { outcome: outcome.into(), why }))
     }
 
-    async fn retire(&self, request: Request<pb::RetireRequest>) -> Result<Response<pb::RetireResponse>, Status> {
+    async fn retire(&self, request: Request<pb::RetireRequest>) -> RpcResult<pb::RetireResponse> {
         if let Some(own_cluster) = self.identity.get().cluster {
             self.integrity.handle_retire(&own_cluster.to_string(), request.get_ref());
         }
         Ok(Response::new(pb::RetireResponse {}))
     }
 
-    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<Self::JoinStream>, Status> {
+    async fn join(&self, request: Request<pb::JoinRequest>) -> RpcResult<Self::JoinStream> {
         let progress = self.admission.clone().admit(request.into_inner().into());
         let progress = progress.map(Ok).take_until(self.stop.clone().cancelled_owned());
         Ok(Response::new(Box::pin(progress)))

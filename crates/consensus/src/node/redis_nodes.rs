@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use leasehold_proto::peer as pb;
 use tonic::Code;
 
 use super::{Node, RaftInstance};
 use crate::raft::membership;
 use crate::transport::convert::role_from_pb;
+use crate::transport::is_from_member;
 use crate::types::{Member, NodeNumber, RaftId, Role};
 
 /// Whether a node accepts Redis clients.
@@ -54,20 +54,15 @@ impl Node {
 impl RaftInstance {
     async fn query_redis_state(&self, id: RaftId, member: &Member) -> RedisNodeState {
         let book = &self.transport.address_book;
-        let is_from_member =
-            |response: &pb::IdentifyResponse| response.node_id == id.0 && response.incarnation == member.incarnation;
         match self.transport.identify(&book.address(id, member)).await {
-            Ok(response) if is_from_member(&response) && role_from_pb(response.role()) != Role::Learner => {
+            Ok(response) if is_from_member(&response, id, member) && role_from_pb(response.role()) != Role::Learner => {
                 redis_state(response.redis_address, response.leader.is_some())
             }
             Ok(_) => RedisNodeState::Closed,
             Err(status) => {
                 book.mark_suspect(id);
-                if status.code() == Code::DeadlineExceeded {
-                    RedisNodeState::Unresponsive
-                } else {
-                    RedisNodeState::Closed
-                }
+                let has_timed_out = status.code() == Code::DeadlineExceeded;
+                if has_timed_out { RedisNodeState::Unresponsive } else { RedisNodeState::Closed }
             }
         }
     }

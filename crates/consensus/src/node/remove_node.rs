@@ -81,20 +81,19 @@ impl RaftInstance {
         let Ok(mut client) = self.transport.member_client(leader, &member, ConnectionPurpose::Control) else {
             return RemoveOutcome::NotLeader;
         };
-        match client.remove(self.transport.request(leader, &member, pb::RemoveRequest { node })).await {
-            Ok(response) => {
-                let response = response.into_inner();
-                match response.outcome() {
-                    Wire::Removed => RemoveOutcome::Removed,
-                    Wire::Unknown => RemoveOutcome::UnknownNode(response.why),
-                    Wire::Refused => RemoveOutcome::Rejected(response.why),
-                    Wire::NotLeading | Wire::Unspecified => RemoveOutcome::NotLeader,
-                }
+        let response = match client.remove(self.transport.request(leader, &member, pb::RemoveRequest { node })).await {
+            Ok(response) => response.into_inner(),
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                let reason = "the leader runs an older build that cannot remove nodes: upgrade it";
+                return RemoveOutcome::Rejected(reason.to_owned());
             }
-            Err(status) if status.code() == tonic::Code::Unimplemented => RemoveOutcome::Rejected(
-                "the leader runs an older build that cannot remove nodes: upgrade it".to_owned(),
-            ),
-            Err(_) => RemoveOutcome::NotLeader,
+            Err(_) => return RemoveOutcome::NotLeader,
+        };
+        match response.outcome() {
+            Wire::Removed => RemoveOutcome::Removed,
+            Wire::Unknown => RemoveOutcome::UnknownNode(response.why),
+            Wire::Refused => RemoveOutcome::Rejected(response.why),
+            Wire::NotLeading | Wire::Unspecified => RemoveOutcome::NotLeader,
         }
     }
 }

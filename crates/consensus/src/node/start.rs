@@ -86,29 +86,20 @@ impl Node {
                 identity.begin_bootstrap();
             }
         }
-        let clock = options.clock.clone();
+        let (clock, tuning) = (&options.clock, &options.tuning);
         let published =
-            PublishedState::new(clock, recovered.state, options.tuning.drift_max_ppm, options.level_max, observer);
+            PublishedState::new(clock.clone(), recovered.state, tuning.drift_max_ppm, options.level_max, observer);
         let past = past_addresses::read(&options.data_dir);
         let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), past.addresses);
         options.dialer.hosts().remember(past.hosts);
-        let transport = Transport::new(
-            Arc::clone(&identity),
-            options.dialer.clone(),
-            book,
-            Timing::default(),
-            options.clock.clone(),
-        );
+        let transport =
+            Transport::new(Arc::clone(&identity), options.dialer.clone(), book, Timing::default(), clock.clone());
         let snapshots = SnapshotStore::new(data_dir.snapshots(), recovered.snapshot, &published);
         let urgent_commit = published.urgent_commit.clone();
+        let membership_state = MembershipState::Bootstrapping("this node has not contacted its peers yet".to_owned());
         let instance = RaftInstance::start(NodeContext {
             checkpointer: Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots)),
-            network: Network::new(
-                Arc::clone(&transport),
-                Arc::clone(&snapshots),
-                urgent_commit,
-                options.tuning.heartbeat,
-            ),
+            network: Network::new(Arc::clone(&transport), Arc::clone(&snapshots), urgent_commit, tuning.heartbeat),
             reported_time: Arc::default(),
             snapshots,
             transport,
@@ -117,9 +108,7 @@ impl Node {
             state_ahead: Arc::new(recovered.state_ahead),
             log: recovered.log,
             disk: DiskSampler::default(),
-            membership_state: Arc::new(Mutex::new(MembershipState::Bootstrapping(
-                "this node has not contacted its peers yet".to_owned(),
-            ))),
+            membership_state: Arc::new(Mutex::new(membership_state)),
             no_quorum_reason: Arc::default(),
             known_leader: KnownLeader::default(),
             bootstrap_command: BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm),
@@ -150,42 +139,27 @@ impl RaftInstance {
         let config = config::build_config(tuning)?;
         let starting = Raft::new(id, config, Arc::clone(network), context.log.clone(), applier);
         let starting = Arc::clone(&transport.timing).scope(starting);
-        let raft = term::with_clock(election_clock(Arc::clone(published), Arc::clone(transport)), starting)
-            .await
-            .map_err(|error| {
-                // openraft applies the entries after the checkpoint during startup. One of them may require a higher
-                // format level than this node supports.
-                let level_error = published
-                    .level_guard
-                    .first_rejection()
-                    .map(|rejected| StartError::UnsupportedLevel(rejected.to_string()));
-                level_error.unwrap_or_else(|| StartError::Raft(error.to_string()))
-            })?;
+        let starting = term::with_clock(election_clock(Arc::clone(published), Arc::clone(transport)), starting);
+        let raft = starting.await.map_err(|error| {
+            // openraft applies the entries after the checkpoint during startup. One of them may require a higher
+            // format level than this node supports.
+            match published.level_guard.first_rejection() {
+                Some(rejection) => StartError::UnsupportedLevel(rejection.to_string()),
+                None => StartError::Raft(error.to_string()),
+            }
+        })?;
         let stop = context.shutdown.child_token();
-        let leadership = Leadership::start(
-            raft.clone(),
-            Arc::clone(published),
-            Arc::clone(network),
-            tuning.election_max,
-            context.known_leader.clone(),
-            stop.clone(),
-        );
+        let known_leader = context.known_leader.clone();
+        let leadership = Leadership::start(&raft, published, network, tuning.election_max, known_leader, stop.clone());
         let bootstrap_command = context.bootstrap_command.clone();
         let proposer = Proposer::start(Arc::clone(&leadership), Arc::clone(identity), bootstrap_command, stop.clone());
         let quorum_checker = Arc::new(QuorumChecker::new(raft.clone(), Arc::clone(network)));
-        let read_index = ReadIndex::start(
-            raft.clone(),
-            Arc::clone(published),
-            Arc::clone(&leadership),
-            Arc::clone(transport),
-            Arc::clone(&quorum_checker),
-            stop.clone(),
-        );
+        let read_index = ReadIndex::start(Arc::clone(&leadership), Arc::clone(&quorum_checker), stop.clone());
         let integrity = Integrity::new(raft.clone(), Arc::clone(published), context.log.clone(), Arc::clone(transport));
         let instance = Arc::new(Self {
             integrity: Arc::new(integrity),
             forwarder: Forwarder::new(Arc::clone(transport)),
-            membership_changer: MembershipChanger::new(raft.clone(), published.clock.clone(), Arc::clone(&leadership)),
+            membership_changer: MembershipChanger::new(Arc::clone(&leadership)),
             raft,
             leadership,
             quorum_checker,

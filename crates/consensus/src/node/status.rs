@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, LEVEL_MIN, LogTime};
 
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::join::percent;
 use crate::integrity::divergence::PeerAgreement;
 use crate::storage::remedy::CHECK_OTHER_NODES;
-use crate::transport::Transport;
 use crate::transport::convert::role_from_pb;
 use crate::transport::links::Measurements;
+use crate::transport::{Transport, is_from_member};
 use crate::types::{Member, NodeNumber, RaftId, Role, format_numbers};
 
 /// One node's view of the cluster.
@@ -41,7 +40,7 @@ pub struct ClusterStatus {
 }
 
 /// The status of one node.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct NodeState {
     /// The node number.
     pub id: NodeNumber,
@@ -119,13 +118,8 @@ pub(crate) fn advice(members: &[NodeState], access_required: bool, foreign_nodes
     let plaintext = access_required.then(|| plaintext_advice(members)).flatten();
     let foreign_nodes = foreign_nodes
         .map(|description| format!("{description}: see \"Nodes of different clusters\" in docs/runbook.md"));
-    let all = [
-        even_voter_count_advice(members),
-        plaintext,
-        foreign_nodes,
-        clock_skew_advice(members),
-        suspended_priorities_advice(members),
-    ];
+    let (clock_skew, priorities) = (clock_skew_advice(members), suspended_priorities_advice(members));
+    let all = [even_voter_count_advice(members), plaintext, foreign_nodes, clock_skew, priorities];
     let items: Vec<String> = all.into_iter().flatten().collect();
     (!items.is_empty()).then(|| items.join("; "))
 }
@@ -217,91 +211,42 @@ pub(crate) async fn query_members(
 ) -> Vec<NodeState> {
     // A joining node is not in the old memberships that it replays.
     let unlisted = members.iter().all(|(id, _)| *id != own.raft_id).then(|| own.clone());
-    let mut states = join_all(members.into_iter().map(|(id, member)| {
-        let own = (id == own.raft_id).then(|| own.clone());
-        async move {
-            match own {
-                Some(own) => own,
-                None => query_member(transport, id, member).await,
-            }
-        }
-    }))
-    .await;
-    states.extend(unlisted);
-    states
+    let own = &own;
+    let queries = members.into_iter().map(|(id, member)| async move {
+        if id == own.raft_id { own.clone() } else { query_member(transport, id, member).await }
+    });
+    join_all(queries).await.into_iter().chain(unlisted).collect()
 }
 
 async fn query_member(transport: &Transport, id: RaftId, member: Member) -> NodeState {
-    // A node with the same Raft id but a different data directory is not this member.
-    let is_from_member =
-        |response: &pb::IdentifyResponse| response.node_id == id.0 && response.incarnation == member.incarnation;
     let peer_address = transport.address_book.address(id, &member);
-    let response = transport.identify(&peer_address).await.ok().filter(is_from_member);
-    if response.is_none() {
+    let response = transport.identify(&peer_address).await.ok();
+    let state = NodeState { id: id.number(), raft_id: id, peer_address, ..NodeState::default() };
+    let Some(response) = response.filter(|response| is_from_member(response, id, &member)) else {
         transport.address_book.mark_suspect(id);
-    }
-    match response {
-        Some(response) => NodeState {
-            id: id.number(),
-            raft_id: id,
-            is_voter: false,
-            role: role_from_pb(response.role()),
-            measurements: Measurements::from_response(&response),
-            leader_priority: response.leader_priority,
-            suspends_priorities: response.suspends_priorities,
-            address: response.address,
-            peer_address,
-            applied: response.applied,
-            // A build that does not report its format level supports only the first level.
-            level_max: response.level_max.max(LEVEL_MIN),
-            agreement: None,
-            is_up: true,
-            version: response.version,
-            encryption: response.encryption,
-            secrets: response.secrets,
-        },
-        None => NodeState {
-            id: id.number(),
-            raft_id: id,
-            is_voter: false,
-            address: member.client_address,
-            peer_address,
-            role: Role::Follower,
-            applied: 0,
-            level_max: 0,
-            agreement: None,
-            is_up: false,
-            version: String::new(),
-            encryption: String::new(),
-            secrets: Vec::new(),
-            measurements: Measurements::default(),
-            leader_priority: 0,
-            suspends_priorities: false,
-        },
+        return NodeState { address: member.client_address, ..state };
+    };
+    NodeState {
+        role: role_from_pb(response.role()),
+        measurements: Measurements::from_response(&response),
+        leader_priority: response.leader_priority,
+        suspends_priorities: response.suspends_priorities,
+        address: response.address,
+        applied: response.applied,
+        // A build that does not report its format level supports only the first level.
+        level_max: response.level_max.max(LEVEL_MIN),
+        is_up: true,
+        version: response.version,
+        encryption: response.encryption,
+        secrets: response.secrets,
+        ..state
     }
 }
 
 /// Returns a follower that has applied nothing.
 #[cfg(test)]
 pub(crate) fn test_node(id: u64, is_up: bool) -> NodeState {
-    NodeState {
-        id,
-        raft_id: RaftId(id),
-        is_voter: true,
-        address: String::new(),
-        peer_address: String::new(),
-        role: Role::Follower,
-        applied: 0,
-        level_max: 1,
-        agreement: None,
-        is_up,
-        version: String::new(),
-        encryption: String::new(),
-        secrets: Vec::new(),
-        measurements: Measurements::default(),
-        leader_priority: 0,
-        suspends_priorities: false,
-    }
+    NodeState { id, raft_id: RaftId(id), is_voter: true, level_max: 1, is_up, ..NodeState::default() }
 }
 
 #[cfg(test)]

@@ -15,17 +15,14 @@ impl Node {
     /// Waits until the node has stopped, either by itself or through [`Node::shutdown`], and returns the reason.
     pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.instance.stopped.subscribe();
-        match stopped.wait_for(Option::is_some).await {
-            Ok(reason) => reason.clone().unwrap_or(StopReason::Shutdown),
-            Err(_) => StopReason::Shutdown,
-        }
+        let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        reason.unwrap_or(StopReason::Shutdown)
     }
 
     /// Transfers leadership if this node is the leader. Call this before [`Node::shutdown`], while the node is still
     /// serving. Returns after a short timeout even if no other node has taken over.
     pub async fn transfer_before_shutdown(&self) {
-        let instance = self.instance();
-        transfer_before_shutdown(&instance.leadership).await;
+        transfer_before_shutdown(&self.instance().leadership).await;
     }
 
     /// Stops accepting requests, writes a final checkpoint and closes the log. Each step has a timeout.
@@ -43,8 +40,7 @@ impl Node {
     async fn shutdown_inner(&self) {
         let instance = self.instance();
         instance.shutdown.cancel();
-        let raft = tokio::time::timeout(SHUTDOWN_STEP_TIMEOUT, instance.raft.shutdown()).await;
-        if raft.is_err() {
+        if tokio::time::timeout(SHUTDOWN_STEP_TIMEOUT, instance.raft.shutdown()).await.is_err() {
             tracing::warn!("timed out waiting for Raft to stop");
         }
         // A snapshot that is being kept for a peer holds the checkpoint open.

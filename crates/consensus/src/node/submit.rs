@@ -15,10 +15,12 @@ use crate::leader::queue::{COMMAND_BYTES_MAX, PENDING_MAX, Proposal, ProposalRes
 use crate::types::clock::{deadline_after, time_until};
 use crate::types::{Member, RaftId, ReadError, SubmitError};
 
+type SubmitResult = Result<SubmitOutcome, SubmitError>;
+
 /// The action to take after receiving a command's result.
 pub(super) enum NextStep {
     /// Return this result to the caller.
-    Respond(Result<SubmitOutcome, SubmitError>),
+    Respond(SubmitResult),
     /// Resend the command after a delay.
     Resend {
         /// Whether the attempt that just ended may still take effect.
@@ -48,7 +50,7 @@ impl Node {
         principal: Option<Principal>,
         operation: Operation,
         deadline: Instant,
-    ) -> impl Future<Output = Result<SubmitOutcome, SubmitError>> + Send + '_ {
+    ) -> impl Future<Output = SubmitResult> + Send + '_ {
         let required_level = operation.level();
         let may_be_denied = self.state().check_submission(principal.as_ref(), &operation).is_err();
         // Encode the command before the first poll. Many of these futures exist at the same time, and they are smaller
@@ -140,12 +142,7 @@ impl RaftInstance {
     /// computed `not_after` from a stale log time, for example after a partition. The node must not extend the deadline
     /// and retry by itself: it may have been suspended since it accepted the request, and the client may have moved on
     /// to another node.
-    fn interpret_outcome(
-        &self,
-        command: &Bytes,
-        submitted: SubmitOutcome,
-        deadline: Instant,
-    ) -> Result<SubmitOutcome, SubmitError> {
+    fn interpret_outcome(&self, command: &Bytes, submitted: SubmitOutcome, deadline: Instant) -> SubmitResult {
         if let SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome) = &submitted
             && let Outcome::Refused(Rejection::TooLate { now, .. }) = outcome
         {
@@ -194,7 +191,7 @@ impl RaftInstance {
         deadline: Instant,
         mut maybe_applied: bool,
         pause: bool,
-    ) -> Result<SubmitOutcome, SubmitError> {
+    ) -> SubmitResult {
         let submitted = async {
             if pause {
                 Box::pin(self.sleep_before_retry(deadline)).await?;
@@ -209,12 +206,7 @@ impl RaftInstance {
 
     /// Retries with successive leaders until an outcome arrives. Resending is safe, because every command identifies
     /// its target by request id, token or lease.
-    async fn submit_with_retries(
-        &self,
-        command: &Bytes,
-        deadline: Instant,
-        maybe_applied: &mut bool,
-    ) -> Result<SubmitOutcome, SubmitError> {
+    async fn submit_with_retries(&self, command: &Bytes, deadline: Instant, maybe_applied: &mut bool) -> SubmitResult {
         let mut known = self.leadership.known_leader();
         loop {
             let current_leader = *known.borrow_and_update();

@@ -69,6 +69,8 @@ pub enum TransferLeaderError {
     Read(#[from] ReadError),
 }
 
+type TransferResult<T> = Result<T, TransferLeaderError>;
+
 fn describe_leader(leader: Option<NodeNumber>) -> String {
     leader.map_or_else(
         || "there is currently no known leader".to_owned(),
@@ -76,13 +78,9 @@ fn describe_leader(leader: Option<NodeNumber>) -> String {
     )
 }
 
-/// Chooses the next leader: `requested`, or by default the follower with the highest applied index.
-fn choose_successor(
-    requested: Option<NodeNumber>,
-    leader: NodeNumber,
-    members: &[NodeState],
-) -> Result<NodeNumber, TransferLeaderError> {
-    if requested == Some(leader) {
+/// Chooses the next leader: node `to`, or by default the follower with the highest applied index.
+fn choose_successor(to: Option<NodeNumber>, leader: NodeNumber, members: &[NodeState]) -> TransferResult<NodeNumber> {
+    if to == Some(leader) {
         return Ok(leader);
     }
     let applied = members.iter().find(|member| member.id == leader).map_or(0, |leader| leader.applied);
@@ -95,7 +93,7 @@ fn choose_successor(
             _ => Ok(node),
         }
     };
-    if let Some(node) = requested {
+    if let Some(node) = to {
         let unknown =
             || TransferLeaderError::UnknownNode { node, members: members.iter().map(|member| member.id).collect() };
         return check_eligible(members.iter().find(|member| member.id == node).ok_or_else(unknown)?);
@@ -109,11 +107,7 @@ fn choose_successor(
 impl Node {
     /// Transfers leadership to node `to`, or by default to the best follower. New commands are paused briefly during
     /// the transfer, so clients see only a short delay.
-    pub async fn transfer_leader(
-        &self,
-        to: Option<NodeNumber>,
-        deadline: Instant,
-    ) -> Result<LeaderChange, TransferLeaderError> {
+    pub async fn transfer_leader(&self, to: Option<NodeNumber>, deadline: Instant) -> TransferResult<LeaderChange> {
         // The barrier confirms that the known leader is still the leader.
         self.read_barrier(deadline).await?;
         let instance = self.instance();
@@ -140,12 +134,7 @@ impl Node {
 
 impl RaftInstance {
     /// Requests that `leader` transfer leadership to `to`. Returns the leader afterward, if known.
-    async fn request_transfer(
-        &self,
-        leader: RaftId,
-        member: &Member,
-        to: RaftId,
-    ) -> Result<Option<RaftId>, TransferLeaderError> {
+    async fn request_transfer(&self, leader: RaftId, member: &Member, to: RaftId) -> TransferResult<Option<RaftId>> {
         if leader == *self.raft.node_id() {
             return Ok(transfer_leadership(&self.leadership, Some(to), TransferInitiator::Operator).await);
         }

@@ -38,8 +38,7 @@ use crate::apply::commit_notices::UrgentCommit;
 use crate::apply::snapshots::SnapshotStore;
 use crate::raft::acknowledgements::{Acknowledged, PeerAcks};
 use crate::raft::compat::late_ack::AckFences;
-use crate::raft::compat::open_backoff;
-use crate::raft::compat::open_backoff::OpenBackoff;
+use crate::raft::compat::open_backoff::{self, OpenBackoff};
 use crate::raft::compat::stream_end::{AppendTracker, STORE_TIMEOUT};
 use crate::raft::heartbeats::HeartbeatStream;
 use crate::raft::memory::MemoryStatus;
@@ -61,6 +60,8 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 const RESPONSES_BEFORE_ABORT_MIN: u64 = 1_000;
 
 pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+pub(crate) type AppendRpcResult = Rpc<StreamAppendResult<TypeConfig>>;
+type VoteRpcResult = Rpc<VoteResponse<TypeConfig>>;
 
 /// Creates the links that openraft requests, and holds the state that they share.
 pub(crate) struct Network {
@@ -101,16 +102,8 @@ impl Network {
     }
 
     pub(crate) fn link(self: &Arc<Self>, target: RaftId, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
-        let (network, transport) = (Arc::clone(self), Arc::clone(&self.transport));
-        PeerLink {
-            network,
-            transport,
-            target,
-            member: member.clone(),
-            purpose,
-            backoff: OpenBackoff::default(),
-            heartbeats: None,
-        }
+        let (network, member) = (Arc::clone(self), member.clone());
+        PeerLink { network, target, member, purpose, backoff: OpenBackoff::default(), heartbeats: None }
     }
 }
 
@@ -133,7 +126,6 @@ impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
 /// A link to one peer for one purpose.
 pub(crate) struct PeerLink {
     pub(super) network: Arc<Network>,
-    transport: Arc<Transport>,
     target: RaftId,
     member: Member,
     purpose: ConnectionPurpose,
@@ -170,14 +162,14 @@ impl PeerLink {
         }
     }
 
-    fn client(&self) -> Result<Client, Status> {
-        self.transport.member_client(self.target, &self.member, self.purpose)
+    fn client(&self) -> Rpc<Client> {
+        let client = self.network.transport.member_client(self.target, &self.member, self.purpose);
+        client.map_err(|status| unreachable_error(&status))
     }
 
     /// Drops a connection that has stopped responding.
     fn drop_connection(&self) {
-        self.transport.drop_connection(&self.transport.address_book.address(self.target, &self.member), self.purpose);
-        self.transport.address_book.mark_suspect(self.target);
+        self.network.transport.drop_member_connection(self.target, &self.member, self.purpose);
     }
 
     fn handle_rpc_error(&self, status: &Status) -> RPCError<TypeConfig> {
@@ -186,7 +178,7 @@ impl PeerLink {
             // address would not detect that, because it uses the control connection.
             self.drop_connection();
         } else {
-            self.transport.address_book.mark_suspect(self.target);
+            self.network.transport.address_book.mark_suspect(self.target);
         }
         unreachable_error(status)
     }
@@ -195,12 +187,13 @@ impl PeerLink {
     where
         S: Stream<Item = pb::AppendRequest> + Send + 'static,
     {
-        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
-        let mut request = self.transport.request(self.target, &self.member, requests);
+        let mut client = self.client()?;
+        let mut request = self.network.transport.request(self.target, &self.member, requests);
         if self.purpose == ConnectionPurpose::Control {
             request.metadata_mut().insert(HEARTBEATS_HEADER, MetadataValue::from_static("1"));
         }
-        match tokio::time::timeout(self.transport.timing.call_timeout(APPEND_TIMEOUT), client.append(request)).await {
+        let timeout = self.network.transport.timing.call_timeout(APPEND_TIMEOUT);
+        match tokio::time::timeout(timeout, client.append(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.handle_rpc_error(&status)),
             Err(_) => {
@@ -211,7 +204,7 @@ impl PeerLink {
     }
 
     /// Sends the heartbeats from `input`. Keeps the heartbeat stream open unless one fails or is rejected.
-    pub(crate) async fn send_heartbeats<S>(&mut self, mut input: S) -> Rpc<Vec<Rpc<StreamAppendResult<TypeConfig>>>>
+    pub(crate) async fn send_heartbeats<S>(&mut self, mut input: S) -> Rpc<Vec<AppendRpcResult>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
     {
@@ -242,33 +235,27 @@ impl PeerLink {
     }
 
     fn vote_timeout(&self, option: &RPCOption) -> Duration {
-        self.transport.timing.call_timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN))
+        self.network.transport.timing.call_timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN))
     }
 
-    async fn send_vote(
-        &self,
-        request: VoteRequest<TypeConfig>,
-        pre_vote: bool,
-        option: RPCOption,
-    ) -> Rpc<VoteResponse<TypeConfig>> {
-        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
+    async fn send_vote(&self, request: VoteRequest<TypeConfig>, pre_vote: bool, option: RPCOption) -> VoteRpcResult {
+        let mut client = self.client()?;
         let message = convert::vote_request_to_pb(&request, pre_vote);
-        let message = self.transport.request(self.target, &self.member, message);
+        let message = self.network.transport.request(self.target, &self.member, message);
         let timeout = self.vote_timeout(&option);
         failpoint!("peer_vote::send::before", pass);
         match tokio::time::timeout(timeout, client.vote(message)).await {
             Ok(Ok(response)) => {
                 failpoint!("peer_vote::answer::after", pass);
                 let response = response.into_inner();
-                self.transport.clocks.record(self.target, response.unix_ms);
+                self.network.transport.clocks.record(self.target, response.unix_ms);
                 if response.granted && pre_vote {
                     // openraft chooses the term as soon as it has this response.
-                    self.transport.clocks.wait_for_readings().await;
+                    self.network.transport.clocks.wait_for_readings().await;
                 }
                 if response.granted && !pre_vote {
-                    self.network
-                        .acks
-                        .record(self.target, Acknowledged { leader_id: request.vote.leader_id, last_log_id: None });
+                    let ack = Acknowledged { leader_id: request.vote.leader_id, last_log_id: None };
+                    self.network.acks.record(self.target, ack);
                 }
                 convert::vote_response_from_pb(response).map_err(network_error)
             }
@@ -282,11 +269,7 @@ impl PeerLink {
 }
 
 impl NetStreamAppend<TypeConfig> for PeerLink {
-    fn stream_append<'s, S>(
-        &'s mut self,
-        input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    fn stream_append<'s, S>(&'s mut self, input: S, _: RPCOption) -> BoxFuture<'s, Rpc<BoxStream<'s, AppendRpcResult>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + openraft::OptionalSend + Unpin + 'static,
     {
@@ -295,15 +278,14 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
             return Box::pin(async move {
                 let results = self.send_heartbeats(input).await?;
                 fence.observe(&results).await;
-                let results: BoxStream<'s, _> = Box::pin(stream::iter(results));
-                Ok(results)
+                Ok(stream::iter(results).boxed())
             });
         }
         Box::pin(async move {
             self.backoff.wait().await;
             let acks = fence.into_filter().await;
             let tracker = AppendTracker::new(self.stats(), STORE_TIMEOUT);
-            let input = Arc::clone(&self.transport.timing).scope_stream(input);
+            let input = Arc::clone(&self.network.transport.timing).scope_stream(input);
             let requests = self.network.urgent_commit.coalesce(input, self.network.heartbeat_interval);
             let opened = self.open_append(tracker.track_requests(requests, Arc::clone(&self.network))).await;
             self.backoff.record(opened.is_ok());
@@ -321,29 +303,27 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
                     }
                     let transfers = &this.network.snapshots.transfers;
                     transfers.record_matching(this.target, matching.index);
-                    if response_count >= RESPONSES_BEFORE_ABORT_MIN
-                        && transfers.needs_snapshot(this.target, matching.index)
-                    {
-                        let text =
-                            format!("node {} cannot keep up with the log: it needs a snapshot", this.target.number());
+                    let may_abort = response_count >= RESPONSES_BEFORE_ABORT_MIN;
+                    if may_abort && transfers.needs_snapshot(this.target, matching.index) {
+                        let node = this.target.number();
+                        let text = format!("node {node} cannot keep up with the log: it needs a snapshot");
                         result = Err(network_error(text));
                     }
                 }
                 let should_continue = matches!(result, Ok(Ok(_)));
                 Some((result, should_continue.then_some((responses, tracker, response_count + 1))))
             });
-            let results: BoxStream<'s, _> = Box::pin(acks.apply(results));
-            Ok(results)
+            Ok(acks.apply(results).boxed())
         })
     }
 }
 
 impl NetVote<TypeConfig> for PeerLink {
-    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
         self.send_vote(rpc, false, option).await
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
         self.send_vote(rpc, true, option).await
     }
 }
@@ -360,20 +340,19 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
-        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
+        let mut client = self.client()?;
         let message = pb::TransferLeaderRequest {
             from: Some(convert::vote_to_pb(*request.from_leader())),
             to: request.to_node_id().0,
             last: request.last_log_id().copied().map(convert::log_id_to_pb),
             automatic: !self.network.is_manual_transfer.load(Ordering::Acquire),
         };
-        let message = self.transport.request(self.target, &self.member, message);
+        let message = self.network.transport.request(self.target, &self.member, message);
+        let node = self.target.number();
         match tokio::time::timeout(self.vote_timeout(&option), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
             Ok(Err(status)) => Err(unreachable_error(&status)),
-            Err(_) => {
-                Err(network_error(format!("leadership transfer request to node {} timed out", self.target.number())))
-            }
+            Err(_) => Err(network_error(format!("leadership transfer request to node {node} timed out"))),
         }
     }
 }
@@ -388,14 +367,14 @@ impl NetSnapshot<TypeConfig> for PeerLink {
         cancel: impl Future<Output = ReplicationClosed> + openraft::OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
+        let mut client = self.client()?;
         let file = snapshot.snapshot;
         let path = file.path.clone();
         let last = file.header.last_entry.map_or(0, |id| id.index);
         failpoint!("peer_snapshot::send::before", pass);
         let header = pb::SnapshotHead { vote: Some(convert::vote_to_pb(vote)) };
         let (sender, receiver) = mpsc::channel(CHUNKS_IN_FLIGHT);
-        let request = self.transport.request(self.target, &self.member, ReceiverStream::new(receiver));
+        let request = self.network.transport.request(self.target, &self.member, ReceiverStream::new(receiver));
         let install = async {
             let sending = send_chunks(file, header, sender);
             let (sent, rpc_result) = tokio::join!(sending, client.install_snapshot(request));

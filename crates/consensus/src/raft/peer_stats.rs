@@ -51,10 +51,6 @@ impl PeerStats {
     fn elapsed_micros(&self) -> u64 {
         u64::try_from(now().saturating_duration_since(self.created_at).as_micros()).unwrap_or(u64::MAX)
     }
-
-    pub(crate) fn latency_distribution(&self) -> HistogramSnapshot {
-        self.latency.snapshot()
-    }
 }
 
 /// The statistics of all peers, by Raft id.
@@ -79,7 +75,7 @@ impl PeerStatsMap {
     pub(crate) fn latency_by_node(&self) -> BTreeMap<NodeNumber, HistogramSnapshot> {
         let mut nodes: BTreeMap<NodeNumber, HistogramSnapshot> = BTreeMap::new();
         for (id, peer) in self.peers() {
-            nodes.entry(id.number()).or_default().merge(&peer.latency_distribution());
+            nodes.entry(id.number()).or_default().merge(&peer.latency.snapshot());
         }
         nodes
     }

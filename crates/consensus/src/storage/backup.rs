@@ -171,9 +171,8 @@ impl Backup {
     #[must_use]
     pub fn ttl_max(&self) -> Duration {
         let overrides = self.limit_overrides.values().filter_map(|overrides| overrides.get(&Limit::TtlMsMax)).copied();
-        Duration::from_millis(
-            overrides.chain([self.limits.ttl_ms_max, self.longest_lease_ms]).max().unwrap_or_default(),
-        )
+        let longest_ms = overrides.fold(self.limits.ttl_ms_max.max(self.longest_lease_ms), u64::max);
+        Duration::from_millis(longest_ms)
     }
 
     /// Returns the clusters that a restore from this backup replaces, ending with the backed-up cluster.
@@ -197,9 +196,9 @@ impl Backup {
         let namespace_overrides = |(namespace, namespace_overrides): (&String, &BTreeMap<Limit, u64>)| {
             (namespace.clone(), namespace_overrides.iter().map(|(limit, value)| named((*limit, *value))).collect())
         };
-        let lost = |cluster_entry: &ReplacedCluster| SavedReplacedCluster {
-            cluster: cluster_entry.cluster.to_string(),
-            addresses: cluster_entry.addresses.clone(),
+        let lost = |old: &ReplacedCluster| SavedReplacedCluster {
+            cluster: old.cluster.to_string(),
+            addresses: old.addresses.clone(),
         };
         // Save the other addresses under `replaced`, so that builds that lack `other_addresses` also contact them.
         let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
@@ -256,23 +255,19 @@ impl BackupFile {
             |named: BTreeMap<String, u64>| named.into_iter().map(parse_limit).collect::<Result<BTreeMap<_, _>, _>>();
         let mut limits = Limits::default();
         parse_limits(self.limits)?.into_iter().for_each(|(limit, value)| limit.set(&mut limits, value));
-        let parse_namespace = |(namespace, own_cluster)| Ok((namespace, parse_limits(own_cluster)?));
+        let parse_namespace = |(namespace, overrides)| Ok((namespace, parse_limits(overrides)?));
         let member = |(node, address): (String, String)| {
             node.parse().map(|node| (node, address)).map_err(|_| format!("{node:?} is not a node ID"))
         };
-        let lost = |cluster_entry: SavedReplacedCluster| {
-            Ok(ReplacedCluster {
-                cluster: parse_cluster_id(&cluster_entry.cluster)?,
-                addresses: cluster_entry.addresses,
-            })
+        let lost = |old: SavedReplacedCluster| {
+            Ok(ReplacedCluster { cluster: parse_cluster_id(&old.cluster)?, addresses: old.addresses })
         };
         let own_cluster = parse_cluster_id(&self.cluster)?;
         let replaced: Vec<ReplacedCluster> = self.replaced.into_iter().map(lost).collect::<Result<_, String>>()?;
-        let (elsewhere, replaced): (Vec<_>, Vec<_>) =
-            replaced.into_iter().partition(|cluster_entry| cluster_entry.cluster == own_cluster);
+        let (elsewhere, replaced): (Vec<_>, Vec<_>) = replaced.into_iter().partition(|old| old.cluster == own_cluster);
         Ok(Backup {
             cluster: own_cluster,
-            other_addresses: elsewhere.into_iter().flat_map(|cluster_entry| cluster_entry.addresses).collect(),
+            other_addresses: elsewhere.into_iter().flat_map(|old| old.addresses).collect(),
             time: self.time,
             level: self.level,
             next_number: self.next_number,

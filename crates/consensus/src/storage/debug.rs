@@ -20,7 +20,7 @@ use crate::storage::format_level::LevelGuard;
 use crate::storage::log::LogStore;
 use crate::storage::{Storage, past_addresses};
 use crate::types::clock::Clock;
-use crate::types::{Entry, Term, entry_id, stored_membership};
+use crate::types::{Entry, Term, entry_id, stored_membership, voter_members};
 
 /// The reason why a log could not be dumped completely.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +36,10 @@ pub enum DumpError {
     Output(#[from] std::io::Error),
 }
 
+fn data_error(error: impl std::fmt::Display) -> DumpError {
+    DumpError::Data(error.to_string())
+}
+
 const READ_BYTES: usize = 4 << 20;
 
 /// Returns the number of elections up to this term, which is the term number shown to users.
@@ -45,7 +49,7 @@ pub fn election_count(term: u64) -> u64 {
 }
 
 /// One line of the dump.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct DumpLine {
     index: u64,
     term: u64,
@@ -128,19 +132,15 @@ pub fn backup_from_data_dir(data_dir: &Path) -> Result<Backup, DumpError> {
     let last_written = last_written.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
     let StoppedNode { _dir, log, mut state } = StoppedNode::open(&Storage::files(), data_dir)?;
     replay(&log, &mut state, |_| Ok(()))?;
-    let no_cluster_error = || {
-        DumpError::Directory(format!(
-            "{} does not belong to a cluster yet: there is nothing to back up",
-            display_path(data_dir)
-        ))
-    };
     let membership = stored_membership(state.membership())?;
-    let membership = membership.membership();
-    let voters = membership.voter_ids().filter_map(|id| Some((id.number(), membership.get_node(&id)?)));
-    let members = voters.map(|(node, member)| (node, member.peer_address.clone())).collect();
+    let voters = voter_members(membership.membership());
+    let members = voters.map(|(id, member)| (id.number(), member.peer_address.clone())).collect();
     let time = last_written.unwrap_or_else(|| Clock::system().unix());
-    Backup::from_state(&state, state.longest_lease_ms(), time, members, past_addresses::read(data_dir).addresses)
-        .ok_or_else(no_cluster_error)
+    let addresses = past_addresses::read(data_dir).addresses;
+    Backup::from_state(&state, state.longest_lease_ms(), time, members, addresses).ok_or_else(|| {
+        let dir = display_path(data_dir);
+        DumpError::Directory(format!("{dir} does not belong to a cluster yet: there is nothing to back up"))
+    })
 }
 
 /// The log of a stopped node, and the state to replay it onto.
@@ -153,27 +153,20 @@ struct StoppedNode {
 
 impl StoppedNode {
     fn open(storage: &Storage, data_dir: &Path) -> Result<Self, DumpError> {
-        let data_error = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
         if !data_dir.join("log").exists() {
-            return Err(DumpError::Directory(format!(
-                "{} is not a node's data directory: it has no log",
-                display_path(data_dir)
-            )));
+            let dir = display_path(data_dir);
+            return Err(DumpError::Directory(format!("{dir} is not a node's data directory: it has no log")));
         }
         let dir = DataDir::lock(data_dir).map_err(|error| DumpError::Directory(error.to_string()))?;
-        let log = LogStore::open(&dir.log(), storage).map_err(|error| data_error(&error))?;
-        let purged = log.purged().map(|id| id.index);
-        let state = match purged {
-            None => StateMachine::new(),
-            Some(_) => {
-                let snapshot = SnapshotFile::newest(&dir.snapshots()).map_err(|error| data_error(&error))?;
-                let snapshot =
-                    snapshot.ok_or_else(|| DumpError::Data("the log was purged and there is no snapshot".into()))?;
-                let header = snapshot.state_header().map_err(|error| data_error(&error))?;
-                let level = LevelGuard::new(LEVEL_MAX);
-                level.check_state("snapshot", &snapshot.path, header.level).map_err(|error| data_error(&error))?;
-                snapshot.load().map_err(|error| data_error(&error))?
-            }
+        let log = LogStore::open(&dir.log(), storage).map_err(data_error)?;
+        let state = if log.purged().is_some() {
+            let snapshot = SnapshotFile::newest(&dir.snapshots()).map_err(data_error)?;
+            let snapshot = snapshot.ok_or_else(|| data_error("the log was purged and there is no snapshot"))?;
+            let header = snapshot.state_header().map_err(data_error)?;
+            LevelGuard::new(LEVEL_MAX).check_state("snapshot", &snapshot.path, header.level).map_err(data_error)?;
+            snapshot.load().map_err(data_error)?
+        } else {
+            StateMachine::new()
         };
         Ok(Self { _dir: dir, log, state })
     }
@@ -185,17 +178,13 @@ fn replay(
     state: &mut StateMachine,
     mut on_line: impl FnMut(&DumpLine) -> Result<(), DumpError>,
 ) -> Result<(), DumpError> {
-    let data_error = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
     let purged = log.purged().map(|id| id.index);
     let committed = log.committed().map_or(0, |id| id.index);
     let (mut next, end) = (purged.map_or(0, |index| index + 1), log.last().map_or(0, |id| id.index + 1));
     while next < end {
-        let entries = log.read(next, end, READ_BYTES).map_err(|error| data_error(&error))?;
+        let entries = log.read(next, end, READ_BYTES).map_err(data_error)?;
         if entries.is_empty() {
-            return Err(DumpError::Data(format!(
-                "log entry {next} is missing, although the log ends at entry {}",
-                end - 1
-            )));
+            return Err(data_error(format!("log entry {next} is missing, although the log ends at entry {}", end - 1)));
         }
         for entry in entries {
             next = entry.log_id.index + 1;
@@ -212,13 +201,10 @@ fn snapshot_line(state: &mut StateMachine, last: EntryId) -> DumpLine {
         term: last.leader.term,
         leader: last.leader.node,
         kind: "snapshot",
-        at: None,
-        stamped: None,
         committed: true,
-        commands: Vec::new(),
-        outcomes: None,
         now: Some(state.now().0),
         hash: Some(format!("{:032x}", state.state_hash())),
+        ..DumpLine::default()
     }
 }
 
@@ -234,8 +220,7 @@ fn replay_entry(state: &mut StateMachine, entry: Entry, committed: u64) -> Resul
         }
     };
     if let Some(batch) = batch.as_ref().filter(|_| should_apply) {
-        let level = LevelGuard::new(LEVEL_MAX);
-        level.check_batch(id.index, batch, state).map_err(|error| DumpError::Data(error.to_string()))?;
+        LevelGuard::new(LEVEL_MAX).check_batch(id.index, batch, state).map_err(data_error)?;
     }
     let outcomes = should_apply.then(|| match (&entry.payload, &batch) {
         (EntryPayload::Membership(membership), _) => {

@@ -14,13 +14,12 @@ use parking_lot::Mutex;
 #[error(
     "{subject} needs format level {needed}, but this node supports level {level_max}, so it cannot replicate from the \
      cluster: restart it on the same data directory with a Leasehold release that supports level {needed} (this build \
-     supports up to level {build_level_max})"
+     supports up to level {LEVEL_MAX})"
 )]
 pub(crate) struct UnsupportedLevel {
     pub(crate) subject: String,
     pub(crate) needed: u32,
     pub(crate) level_max: u32,
-    pub(crate) build_level_max: u32,
 }
 
 /// Enforces the highest format level that this node supports.
@@ -60,8 +59,7 @@ impl LevelGuard {
         if needed <= self.level_max {
             return Ok(());
         }
-        let rejection =
-            UnsupportedLevel { subject: subject(), needed, level_max: self.level_max, build_level_max: LEVEL_MAX };
+        let rejection = UnsupportedLevel { subject: subject(), needed, level_max: self.level_max };
         self.first_rejection.lock().get_or_insert_with(|| rejection.clone());
         Err(rejection)
     }

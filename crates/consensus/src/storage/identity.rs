@@ -81,12 +81,11 @@ impl IdentityFile {
     /// Reads and validates the identity of a data directory. Returns `None` if the directory is new.
     pub(crate) fn read(data_dir: &Path, node_id: NodeNumber) -> Result<Option<Identity>, StartError> {
         let path = data_dir.join(FILE);
-        let data_error = |text: String| StartError::Data(text);
         let found = files::read_record(&path, MAGIC, VERSION)
-            .map_err(|error| data_error(remedy::describe_record_error(&error)))?;
+            .map_err(|error| StartError::Data(remedy::describe_record_error(&error)))?;
         let Some(payload) = found else {
             if ["log", "snapshots"].iter().any(|name| data_dir.join(name).exists()) {
-                return Err(data_error(format!(
+                return Err(StartError::Data(format!(
                     "{} is missing, but the data directory has a log: the directory is corrupt or was only partly \
                      copied. Restore the file if you have a copy. {REPLACE_DATA_DIR}",
                     path.display()
@@ -95,7 +94,7 @@ impl IdentityFile {
             return Ok(None);
         };
         let identity: Identity = codec::decode(&payload)
-            .map_err(|error| data_error(format!("{}: {error}. {REPLACE_DATA_DIR}", path.display())))?;
+            .map_err(|error| StartError::Data(format!("{}: {error}. {REPLACE_DATA_DIR}", path.display())))?;
         let owner = identity.node_id.number();
         if owner != node_id && identity.node_id.0 != node_id {
             return Err(StartError::Identity(format!(

@@ -51,17 +51,12 @@ pub(crate) fn read(data_dir: &Path, marker: StopMarker) -> Result<Option<String>
 
 /// Fails if the directory is marked as diverged or retired.
 pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
-    for (marker, to_error) in [
-        (StopMarker::Diverged, StartError::Diverged as fn(String) -> StartError),
-        (StopMarker::Retired, StartError::Identity),
-    ] {
-        if let Some(reason) = read(data_dir, marker)? {
-            let path = path(data_dir, marker);
-            return Err(to_error(format!(
-                "this node cannot restart (reason recorded in {}): {reason}",
-                path.display()
-            )));
-        }
+    for marker in [StopMarker::Diverged, StopMarker::Retired] {
+        let Some(reason) = read(data_dir, marker)? else { continue };
+        let path = path(data_dir, marker);
+        let message = format!("this node cannot restart (reason recorded in {}): {reason}", path.display());
+        let to_error = if marker == StopMarker::Diverged { StartError::Diverged } else { StartError::Identity };
+        return Err(to_error(message));
     }
     Ok(())
 }

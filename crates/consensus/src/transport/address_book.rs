@@ -22,6 +22,7 @@ const SEARCH_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const SEARCH_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The known addresses of this node's peers.
+#[derive(Default)]
 pub(crate) struct AddressBook {
     /// This node's peer address.
     pub(crate) own_address: String,
@@ -52,24 +53,11 @@ struct PeerAddresses {
 }
 
 impl AddressBook {
-    /// Creates an address book. `past_addresses` lists addresses that nodes are known to have used.
-    pub(crate) fn new(
-        own_address: String,
-        configured: BTreeMap<NodeNumber, String>,
-        past_addresses: Vec<String>,
-    ) -> Self {
-        let past_addresses = PastAddresses::new(past_addresses);
+    /// Creates an address book. `past` lists addresses that nodes are known to have used.
+    pub(crate) fn new(own_address: String, configured: BTreeMap<NodeNumber, String>, past: Vec<String>) -> Self {
+        let past_addresses = PastAddresses::new(past);
         configured.values().chain([&own_address]).for_each(|address| past_addresses.record(address));
-        Self {
-            past_addresses,
-            own_address,
-            configured,
-            peers: Mutex::default(),
-            redis_address: Mutex::default(),
-            contacting_member: Mutex::default(),
-            search_requested: Notify::new(),
-            address_changes: watch::Sender::default(),
-        }
+        Self { own_address, configured, past_addresses, ..Self::default() }
     }
 
     pub(crate) fn set_redis_address(&self, address: String) {
@@ -151,11 +139,7 @@ impl AddressBook {
     /// Records the address that a member advertised in a message, and triggers a search if it is new.
     pub(crate) fn record_advertised(&self, id: RaftId, address: Option<&str>) {
         let mut known = self.peers.lock();
-        let is_new = match known.get(&id) {
-            Some(known) => address.is_some() && known.advertised_address.as_deref() != address,
-            None => true,
-        };
-        if is_new {
+        if known.get(&id).is_none_or(|known| address.is_some() && known.advertised_address.as_deref() != address) {
             known.entry(id).or_default().advertised_address = address.map(ToOwned::to_owned);
             drop(known);
             self.mark_suspect(id);
@@ -186,20 +170,14 @@ impl AddressBook {
 
     /// Returns the possible addresses of a peer, most likely first. The list is never empty.
     fn candidates(&self, id: RaftId, member: &Member) -> Vec<String> {
-        let (verified_address, advertised_address) = {
-            let known = self.peers.lock();
-            known
-                .get(&id)
-                .map(|known| (known.verified_address.clone(), known.advertised_address.clone()))
-                .unwrap_or_default()
-        };
-        let listed = self.configured.get(&id.number()).cloned();
+        let peers = self.peers.lock();
+        let verified = peers.get(&id).and_then(|known| known.verified_address.as_ref());
+        let advertised = peers.get(&id).and_then(|known| known.advertised_address.as_ref());
+        let listed = self.configured.get(&id.number());
         let mut addresses: Vec<String> = Vec::new();
-        for address in
-            [verified_address, listed, advertised_address, Some(member.peer_address.clone())].into_iter().flatten()
-        {
-            if !addresses.contains(&address) {
-                addresses.push(address);
+        for address in [verified, listed, advertised, Some(&member.peer_address)].into_iter().flatten() {
+            if !addresses.contains(address) {
+                addresses.push(address.clone());
             }
         }
         addresses
@@ -233,11 +211,8 @@ impl AddressBook {
             match &unreachable_reason {
                 Some(why) => tracing::warn!(node = id.number(), why, "peer unreachable"),
                 None => {
-                    tracing::info!(
-                        node = id.number(),
-                        address = known.verified_address.as_deref(),
-                        "peer reachable again"
-                    );
+                    let address = known.verified_address.as_deref();
+                    tracing::info!(node = id.number(), address, "peer reachable again");
                     self.address_changes.send_modify(|count| *count += 1);
                 }
             }
@@ -262,20 +237,15 @@ impl AddressBook {
     /// Like `find`, but returns the reason if the peer is unreachable.
     async fn try_find(&self, id: RaftId, member: &Member, transport: &Transport) -> Result<String, String> {
         let candidates = self.candidates(id, member);
-        let probed = candidates.into_iter().map(|address| async move {
-            match transport.verify_member_at(&address, id, member).await {
-                Ok(client_address) => Ok((address, client_address)),
-                Err(why) => Err(format!("{address}: {why}")),
-            }
-        });
+        let probes = join_all(candidates.iter().map(|address| transport.verify_member_at(address, id, member))).await;
         let mut reasons = Vec::new();
-        for probed in join_all(probed).await {
-            match probed {
-                Ok((address, client_address)) => {
+        for (address, probe) in candidates.into_iter().zip(probes) {
+            match probe {
+                Ok(client_address) => {
                     self.record_verified(id, address.clone(), client_address);
                     return Ok(address);
                 }
-                Err(why) => reasons.push(why),
+                Err(why) => reasons.push(format!("{address}: {why}")),
             }
         }
         Err(reasons.join("; "))

@@ -1,5 +1,6 @@
 //! Connections to peers. No other module opens peer connections.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
 use std::net::IpAddr;
@@ -13,7 +14,7 @@ use leasehold_state_machine::ClusterId;
 use parking_lot::Mutex;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::{Request, Result, Status};
 
 use crate::storage::identity::IdentityFile;
 use crate::transport::address_book::AddressBook;
@@ -117,26 +118,15 @@ impl Transport {
     }
 
     /// Returns a client for the member's most likely address.
-    pub(crate) fn member_client(
-        &self,
-        id: RaftId,
-        member: &Member,
-        purpose: ConnectionPurpose,
-    ) -> Result<Client, Status> {
+    pub(crate) fn member_client(&self, id: RaftId, member: &Member, purpose: ConnectionPurpose) -> Result<Client> {
         self.client(&self.address_book.address(id, member), purpose)
     }
 
     /// Returns a client for the peer at `address`. It connects on first use.
-    pub(crate) fn client(&self, address: &str, purpose: ConnectionPurpose) -> Result<Client, Status> {
-        let mut channels = self.channels.lock();
-        let key = (address.to_owned(), purpose);
-        let channel = match channels.get(&key) {
-            Some(channel) => channel.clone(),
-            None => {
-                let channel = self.connect(address)?;
-                channels.insert(key, channel.clone());
-                channel
-            }
+    pub(crate) fn client(&self, address: &str, purpose: ConnectionPurpose) -> Result<Client> {
+        let channel = match self.channels.lock().entry((address.to_owned(), purpose)) {
+            Entry::Occupied(entry) => entry.get().clone(),
+            Entry::Vacant(entry) => entry.insert(self.connect(address)?).clone(),
         };
         let client = PeerClient::new(channel);
         Ok(client.max_decoding_message_size(PEER_MESSAGE_BYTES_MAX).max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
@@ -147,6 +137,12 @@ impl Transport {
         self.channels.lock().remove(&(address.to_owned(), purpose));
     }
 
+    /// Drops the connection to the member's most likely address, and triggers a search at all of its addresses.
+    pub(crate) fn drop_member_connection(&self, id: RaftId, member: &Member, purpose: ConnectionPurpose) {
+        self.drop_connection(&self.address_book.address(id, member), purpose);
+        self.address_book.mark_suspect(id);
+    }
+
     /// Drops all connections to an address at which an unexpected node responds. They would otherwise stay connected to
     /// that node even after the host name resolves to the right one.
     pub(crate) fn drop_connections_to(&self, address: &str) {
@@ -154,7 +150,7 @@ impl Transport {
     }
 
     /// Requests the identity of the node at `address`.
-    pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, Status> {
+    pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse> {
         let mut client = self.client(address, ConnectionPurpose::Control)?;
         let timeout = self.timing.call_timeout(IDENTIFY_TIMEOUT);
         match tokio::time::timeout(timeout, client.identify(self.with_sender(pb::IdentifyRequest {}))).await {
@@ -177,7 +173,7 @@ impl Transport {
             Some(cause) => net::root_cause(cause),
             None => status.message().to_owned(),
         })?;
-        if response.node_id == id.0 && response.incarnation == member.incarnation {
+        if is_from_member(&response, id, member) {
             return Ok(response.address);
         }
         self.drop_connections_to(address);
@@ -223,7 +219,7 @@ impl Transport {
         request
     }
 
-    fn connect(&self, address: &str) -> Result<Channel, Status> {
+    fn connect(&self, address: &str) -> Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Status::invalid_argument(format!("peer address {address}: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
@@ -236,7 +232,13 @@ impl Transport {
     }
 }
 
-pub(crate) fn parse_cluster_header(metadata: &MetadataMap) -> Result<Option<ClusterId>, Status> {
+/// Returns whether this member sent the response. A node with the same Raft id but a different data directory is not
+/// this member.
+pub(crate) fn is_from_member(response: &pb::IdentifyResponse, id: RaftId, member: &Member) -> bool {
+    response.node_id == id.0 && response.incarnation == member.incarnation
+}
+
+pub(crate) fn parse_cluster_header(metadata: &MetadataMap) -> Result<Option<ClusterId>> {
     let Some(value) = metadata.get(CLUSTER_HEADER) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
     let id = u128::from_str_radix(text, 16)
@@ -244,7 +246,7 @@ pub(crate) fn parse_cluster_header(metadata: &MetadataMap) -> Result<Option<Clus
     Ok(Some(ClusterId(id)))
 }
 
-pub(crate) fn parse_peer_header(metadata: &MetadataMap, header: &'static str) -> Result<PeerId, Status> {
+pub(crate) fn parse_peer_header(metadata: &MetadataMap, header: &'static str) -> Result<PeerId> {
     let text = metadata.get(header).and_then(|value| value.to_str().ok()).unwrap_or_default();
     PeerId::parse(text).ok_or_else(|| Status::invalid_argument(format!("{header} is missing or malformed")))
 }

@@ -156,12 +156,8 @@ impl PeerClocks {
     /// forward.
     fn lock(&self) -> (MutexGuard<'_, ClockReadings>, ClockReading) {
         let mut readings = self.readings.lock();
-        let own = ClockReading {
-            unix: self.clock.unix(),
-            received_at: self.clock.monotonic(),
-            is_valid: true,
-            is_reachable: true,
-        };
+        let (unix, received_at) = (self.clock.unix(), self.clock.monotonic());
+        let own = ClockReading { unix, received_at, is_valid: true, is_reachable: true };
         if readings.own.replace(own).is_some_and(|previous| own.is_ahead_of(previous)) {
             self.invalidate(&mut readings);
         }
@@ -177,12 +173,9 @@ impl PeerClocks {
 impl ClockReadings {
     /// Returns the peers with usable readings, and their clocks extrapolated to the time of `own`.
     fn valid(&self, own: ClockReading) -> impl Iterator<Item = (NodeNumber, Duration)> {
-        let is_usable =
-            move |peer: &ClockReading| peer.is_valid && own.received_at <= peer.received_at + READING_AGE_MAX;
-        self.peers
-            .iter()
-            .filter(move |(_, peer)| is_usable(peer))
-            .map(move |(node, peer)| (*node, peer.at(own.received_at)))
+        let now = own.received_at;
+        let is_usable = move |peer: &ClockReading| peer.is_valid && now <= peer.received_at + READING_AGE_MAX;
+        self.peers.iter().filter(move |(_, peer)| is_usable(peer)).map(move |(node, peer)| (*node, peer.at(now)))
     }
 
     /// Returns all usable clock values, including `own`, in ascending order.

@@ -51,6 +51,11 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError>
     Ok(membership)
 }
 
+/// Returns the voters with their records.
+pub(crate) fn voter_members(membership: &Membership) -> impl Iterator<Item = (RaftId, &Member)> {
+    membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?)))
+}
+
 /// The bytes of one batch of commands, encoded once by the leader's proposer.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BatchBytes(pub(crate) Bytes);
@@ -95,14 +100,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = Runtime;
-    type Responder<T>
-        = Callback<T>
-    where
-        T: openraft::OptionalSend + 'static;
-    type Batch<T>
-        = openraft::impls::InlineBatch<T>
-    where
-        T: openraft::OptionalSend + 'static;
+    type Responder<T: openraft::OptionalSend + 'static> = Callback<T>;
+    type Batch<T: openraft::OptionalSend + 'static> = openraft::impls::InlineBatch<T>;
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
@@ -123,11 +122,12 @@ pub(crate) fn log_id(id: EntryId) -> LogId {
 }
 
 /// A node's Raft role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Role {
     /// The leader of the current term.
     Leader,
     /// A voter that follows a leader or is waiting for one.
+    #[default]
     Follower,
     /// A voter that has started an election.
     Candidate,

@@ -24,20 +24,12 @@ use crate::types::term;
 use crate::types::timing::{RaftInstant, Timing};
 
 /// Spawns a task. All server tasks are spawned through this function.
-pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
-where
-    F: Future + Send + 'static,
-    F::Output: Send + 'static,
-{
+pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task)
 }
 
 /// Runs blocking file I/O outside the async worker threads. A simulation is single-threaded, so it runs `work` inline.
-pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
-where
-    F: FnOnce() -> T + Send + 'static,
-    T: Send + 'static,
-{
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     if simulation::is_running() {
         let done = work();
         return tokio::spawn(async move { done });
@@ -124,18 +116,11 @@ impl AsyncRuntime for Runtime {
         Self(TokioRuntime::new(threads))
     }
 
-    fn block_on<F, T>(&mut self, future: F) -> T
-    where
-        F: Future<Output = T>,
-    {
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
         self.0.block_on(future)
     }
 
-    async fn spawn_blocking<F, T>(work: F) -> Result<T, io::Error>
-    where
-        F: FnOnce() -> T + Send + 'static,
-        T: Send + 'static,
-    {
+    async fn spawn_blocking<F: FnOnce() -> T + Send + 'static, T: Send + 'static>(work: F) -> io::Result<T> {
         spawn_blocking(work).await.map_err(io::Error::other)
     }
 }

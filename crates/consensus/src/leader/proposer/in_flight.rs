@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use openraft::errors::ClientWriteError;
+use openraft::errors::ClientWriteError::{
+    ChangeMembershipError, ForwardToLeader, LogEntryDiscarded, PreconditionFailed,
+};
 use openraft::raft::ClientWriteResult;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -29,33 +30,26 @@ pub(super) struct EntryInFlight {
     pub(super) in_flight: Arc<InFlightCounts>,
     pub(super) commands: usize,
     pub(super) is_expensive: bool,
-    pub(super) replies: Mutex<Vec<Reply>>,
+    pub(super) replies: Vec<Reply>,
     pub(super) proposed_at: Instant,
     pub(super) leadership: Arc<Leadership>,
 }
 
 impl EntryInFlight {
-    pub(super) fn complete(&self, result: ClientWriteResult<TypeConfig>) {
-        let replies = std::mem::take(&mut *self.replies.lock());
-        match result {
+    pub(super) fn complete(mut self, result: ClientWriteResult<TypeConfig>) {
+        let replies = std::mem::take(&mut self.replies).into_iter();
+        let failure = match result {
             Ok(response) => {
                 self.leadership.commit_latency.record_since(self.proposed_at);
-                for (reply, outcome) in replies.into_iter().zip(response.data.0) {
+                for (reply, outcome) in replies.zip(response.data.0) {
                     reply.send(ProposalResult::Applied(outcome));
                 }
+                return;
             }
-            Err(error) => {
-                let failure = match error {
-                    ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_) => {
-                        ProposalResult::NotLeader
-                    }
-                    ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::ChangeMembershipError(_) => {
-                        ProposalResult::Unknown
-                    }
-                };
-                replies.into_iter().for_each(|reply| reply.send(failure.clone()));
-            }
-        }
+            Err(ForwardToLeader(_) | PreconditionFailed(_)) => ProposalResult::NotLeader,
+            Err(LogEntryDiscarded(_) | ChangeMembershipError(_)) => ProposalResult::Unknown,
+        };
+        replies.for_each(|reply| reply.send(failure.clone()));
     }
 }
 
@@ -65,7 +59,7 @@ impl Drop for EntryInFlight {
         self.in_flight.commands.fetch_sub(self.commands, Ordering::AcqRel);
         self.in_flight.entries.fetch_sub(1, Ordering::AcqRel);
         self.in_flight.entry_finished.notify_one();
-        for reply in self.replies.get_mut().drain(..) {
+        for reply in self.replies.drain(..) {
             reply.send(ProposalResult::Unknown);
         }
     }

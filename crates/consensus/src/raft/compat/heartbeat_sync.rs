@@ -14,11 +14,10 @@ use tokio::sync::oneshot;
 use crate::raft::Raft;
 use crate::types::{TypeConfig, Vote};
 
+type HeartbeatResult = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>;
+
 /// Responds to a stream of heartbeats on a follower.
-pub(crate) fn handle_heartbeats<S>(
-    raft: Raft,
-    heartbeats: S,
-) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> + Send
+pub(crate) fn handle_heartbeats<S>(raft: Raft, heartbeats: S) -> impl Stream<Item = HeartbeatResult> + Send
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send,
 {
@@ -30,10 +29,7 @@ where
 ///
 /// The vote may not be on disk yet. That is safe: the leader concludes from the response only that this node had not
 /// voted for a later leader, and a vote for a candidate does not count until it is on disk.
-async fn handle_heartbeat(
-    raft: Raft,
-    heartbeat: AppendEntriesRequest<TypeConfig>,
-) -> Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>> {
+async fn handle_heartbeat(raft: Raft, heartbeat: AppendEntriesRequest<TypeConfig>) -> HeartbeatResult {
     let (vote, matching) = (heartbeat.vote, heartbeat.prev_log_id);
     tokio::select! {
         biased;

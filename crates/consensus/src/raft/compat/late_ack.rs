@@ -17,13 +17,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt as _, stream};
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::StreamAppendError;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::raft::network::{Rpc, network_error};
-use crate::types::{RaftId, TypeConfig};
-
-type AppendRpcResult = Rpc<StreamAppendResult<TypeConfig>>;
+use crate::raft::network::{AppendRpcResult, network_error};
+use crate::types::RaftId;
 
 /// The fences of all peers.
 #[derive(Default)]

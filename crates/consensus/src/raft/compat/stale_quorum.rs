@@ -15,16 +15,15 @@ use std::time::Duration;
 
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt as _, StreamExt as _};
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::raft::Raft;
 use crate::raft::network::{Network, PeerLink};
+use crate::raft::{Raft, membership};
 use crate::transport::ConnectionPurpose;
 use crate::types::runtime::spawn;
-use crate::types::{Member, RaftId, TypeConfig, Vote};
+use crate::types::{Member, RaftId, Vote, voter_members};
 
 /// The delay before retrying a peer that was unreachable.
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
@@ -65,23 +64,15 @@ impl QuorumChecker {
     /// leader with a later vote had been elected before the call.
     pub(crate) async fn confirm_leadership(&self, vote: Vote) -> bool {
         let own = *self.raft.node_id();
-        let (configs, members) = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
-            let others = membership.voter_ids().filter(|id| *id != own);
-            let members: Vec<_> = others.filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect();
-            (membership.get_joint_config().clone(), members)
-        };
+        let latest = membership::latest(&self.raft);
         let is_quorum = |following: &BTreeSet<RaftId>| {
-            configs.iter().all(|config| 2 * config.intersection(following).count() > config.len())
+            latest.get_joint_config().iter().all(|config| 2 * config.intersection(following).count() > config.len())
         };
         let mut following = BTreeSet::from([own]);
-        let check = |(id, member): &(RaftId, Member)| {
-            let id = *id;
-            self.check_peer(id, member, vote).map(move |is_following| (id, is_following))
-        };
-        let mut responses: FuturesUnordered<_> = members.iter().map(check).collect();
+        let mut responses = FuturesUnordered::new();
+        for (id, member) in voter_members(latest.membership()).filter(|(id, _)| *id != own) {
+            responses.push(self.check_peer(id, member, vote).map(move |is_following| (id, is_following)));
+        }
         while !is_quorum(&following) {
             match responses.next().await {
                 Some((id, true)) => drop(following.insert(id)),
@@ -110,8 +101,7 @@ pub(super) async fn run_vote_checks(mut link: PeerLink, mut checks: mpsc::Receiv
     let mut batch = Vec::new();
     while checks.recv_many(&mut batch, PENDING_CHECKS_MAX).await > 0 {
         let Some(vote) = batch.last().map(|last| last.vote) else { return };
-        let heartbeat: AppendEntriesRequest<TypeConfig> =
-            AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
+        let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
         let responses = link.send_heartbeats(stream::iter([heartbeat])).await;
         let response = responses.ok().and_then(|mut responses| responses.pop()?.ok());
         for check in batch.drain(..) {

@@ -15,11 +15,11 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt, stream};
 use leasehold_failpoints::failpoint;
 use leasehold_proto::peer as pb;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::Status;
+use tonic::{Status, Streaming};
 
-use crate::raft::network::{APPEND_TIMEOUT, Network, Rpc, network_error, unreachable_error};
+use crate::raft::network::{APPEND_TIMEOUT, AppendRpcResult, Network, network_error, unreachable_error};
 use crate::raft::peer_stats::PeerStats;
 use crate::transport::convert;
 use crate::types::{LeaderId, TypeConfig};
@@ -52,13 +52,8 @@ struct StreamProgress {
 impl AppendTracker {
     pub(crate) fn new(peer: Arc<PeerStats>, response_timeout: Duration) -> Self {
         let abandoned = CancellationToken::new();
-        Self {
-            progress: Arc::default(),
-            peer,
-            response_timeout,
-            _abandon_guard: abandoned.clone().drop_guard(),
-            abandoned,
-        }
+        let guard = abandoned.clone().drop_guard();
+        Self { progress: Arc::default(), peer, response_timeout, abandoned, _abandon_guard: guard }
     }
 
     /// Converts openraft's requests to their wire format, and counts them as they are sent. `network` supplies the
@@ -99,10 +94,7 @@ impl AppendTracker {
     /// everything that it sent, and then resumes with the last range that it planned to send, however old. Some of
     /// those entries may have been purged by then. openraft would wait for them forever, and never send the entries
     /// that follow the snapshot that it sent instead.
-    pub(crate) async fn next_response(
-        &self,
-        responses: &mut tonic::Streaming<pb::AppendResponse>,
-    ) -> Option<Rpc<StreamAppendResult<TypeConfig>>> {
+    pub(crate) async fn next_response(&self, responses: &mut Streaming<pb::AppendResponse>) -> Option<AppendRpcResult> {
         let mut next = pin!(responses.message());
         let mut waited = Duration::ZERO;
         let result = loop {

@@ -159,11 +159,8 @@ pub(super) fn decode(bytes: &[u8; SLOT_BYTES]) -> io::Result<Option<(u64, Durabi
     let flags = content[9];
     let last = StoredLogId::read_from(&mut &content[10..34])?;
     let vote = StoredVote::read_from(&mut &content[34..58])?;
-    let marker = DurabilityMarker {
-        last: (flags & HAS_LAST != 0).then_some(last),
-        vote: (flags & HAS_VOTE != 0).then_some(vote),
-    };
-    Ok(Some((sequence, marker)))
+    let (last, vote) = ((flags & HAS_LAST != 0).then_some(last), (flags & HAS_VOTE != 0).then_some(vote));
+    Ok(Some((sequence, DurabilityMarker { last, vote })))
 }
 
 fn corruption_error(text: String) -> io::Error {

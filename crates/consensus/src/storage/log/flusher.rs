@@ -169,11 +169,8 @@ impl Flusher {
         // If the log was truncated during this fsync, `durable.last` may have been removed and must not be recorded.
         let last = if truncations == marker_state.truncations { durable.last } else { current.last };
         let marker = DurabilityMarker { last, vote: durable.vote };
-        if marker.vote == current.vote {
-            marker_state.file.set(marker)
-        } else {
-            marker_state.file.set_durably(marker)
-        }?;
+        let file = &mut marker_state.file;
+        if marker.vote == current.vote { file.set(marker) } else { file.set_durably(marker) }?;
         failpoint!("log::mark::after")
     }
 

@@ -55,22 +55,20 @@ impl SegmentHeader {
         if block.iter().all(|byte| *byte == 0) {
             return Ok(None);
         }
-        let whole = block;
         let mut bytes = block;
         if read_array(&mut bytes)? != MAGIC {
             return Err(corruption_error("invalid log file header".to_owned()));
         }
         let [version] = read_array(&mut bytes)?;
         if version != VERSION {
-            return Err(corruption_error(format!(
-                "unknown format version {version} (this build supports only {VERSION})"
-            )));
+            let problem = format!("unknown format version {version} (this build supports only {VERSION})");
+            return Err(corruption_error(problem));
         }
         let number = u64::from_le_bytes(read_array(&mut bytes)?);
         let prev_checksum = u32::from_le_bytes(read_array(&mut bytes)?);
         let (last, purged, committed) = (read_id(&mut bytes)?, read_id(&mut bytes)?, read_id(&mut bytes)?);
         let vote = read_flag(&mut bytes)?.then(|| StoredVote::read_from(&mut bytes)).transpose()?;
-        let checksum = crc32fast::hash(&whole[..whole.len() - bytes.len()]);
+        let checksum = crc32fast::hash(&block[..block.len() - bytes.len()]);
         if u32::from_le_bytes(read_array(&mut bytes)?) != checksum || bytes.iter().any(|byte| *byte != 0) {
             return Err(corruption_error("invalid log file header".to_owned()));
         }
@@ -97,10 +95,8 @@ impl Record {
             && payload.len() > codec::VALUE_BYTES_MAX
         {
             let (length, max) = (payload.len(), codec::VALUE_BYTES_MAX);
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("an entry is {length} bytes long, but the maximum is {max}"),
-            ));
+            let problem = format!("an entry is {length} bytes long, but the maximum is {max}");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
         }
         let start = out.len();
         out.extend_from_slice(&[0; PREFIX_BYTES]);

@@ -90,10 +90,8 @@ impl LogStore {
         if files::read_record(&format_path, FORMAT_MAGIC, FORMAT_VERSION)?.is_none() {
             // An empty directory is allowed, because a crash while creating the log leaves one behind.
             if !is_empty(&log_dir).map_err(io)? || dir.join(MARKER_FILE).exists() {
-                return Err(io(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!("{} is missing", format_path.display()),
-                )));
+                let problem = format!("{} is missing", format_path.display());
+                return Err(io(io::Error::new(io::ErrorKind::InvalidData, problem)));
             }
             failpoint!("log::create::before").map_err(io)?;
             std::fs::create_dir_all(&log_dir).map_err(io)?;
@@ -105,11 +103,8 @@ impl LogStore {
         failpoint!("log::open::before").map_err(io)?;
         let log = storage.backend().open_log(&log_dir).map_err(io)?;
         failpoint!("log::open::after").map_err(io)?;
-        let marker = storage
-            .backend()
-            .open_marker(&marker_path)
-            .and_then(|bytes| MarkerFile::open(bytes, &marker_path))
-            .map_err(io)?;
+        let marker = storage.backend().open_marker(&marker_path).map_err(io)?;
+        let marker = MarkerFile::open(marker, &marker_path).map_err(io)?;
         check_against_marker(&log.state(), &marker).map_err(io)?;
         let log = Arc::new(Mutex::new(log));
         Ok(Self { flusher: Flusher::start(&log, marker), log })
@@ -238,11 +233,8 @@ fn check_against_marker(state: &WalState, marker: &MarkerFile) -> io::Result<()>
     let marker = marker.get();
     let corruption_error = |text: String| Err(io::Error::new(io::ErrorKind::InvalidData, text));
     if state.last < state.purged {
-        return corruption_error(format!(
-            "{}, but was purged through {}",
-            describe_end(state.last),
-            describe_entry(state.purged)
-        ));
+        let (end, purged) = (describe_end(state.last), describe_entry(state.purged));
+        return corruption_error(format!("{end}, but was purged through {purged}"));
     }
     if state.last < marker.last {
         return corruption_error(format!(

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use leasehold_state_machine::codec;
+use leasehold_state_machine::codec::{self, VALUE_BYTES_MAX};
 use openraft::entry::EntryPayload;
 
 use super::format::{corruption_error, read_array};
@@ -112,11 +112,8 @@ impl StoredPayload {
             [other] => return Err(corruption_error(format!("unknown entry kind {other}"))),
         };
         let length = u32::from_le_bytes(read_array(bytes)?) as usize;
-        if length > codec::VALUE_BYTES_MAX {
-            return Err(corruption_error(format!(
-                "entry too large: {length} bytes (maximum: {})",
-                codec::VALUE_BYTES_MAX
-            )));
+        if length > VALUE_BYTES_MAX {
+            return Err(corruption_error(format!("entry too large: {length} bytes (maximum: {VALUE_BYTES_MAX})")));
         }
         let (payload, rest) =
             bytes.split_at_checked(length).ok_or_else(|| corruption_error("truncated entry".to_owned()))?;
@@ -150,10 +147,8 @@ pub(crate) fn from_stored((id, payload): (StoredLogId, StoredPayload)) -> io::Re
         PayloadKind::Blank => EntryPayload::Blank,
         PayloadKind::Batch => EntryPayload::Normal(BatchBytes(payload.bytes)),
         PayloadKind::Membership => {
-            let membership = decode_membership(&payload.bytes);
-            EntryPayload::Membership(
-                membership.map_err(|error| corruption_error(format!("log entry {}: {error}", id.index)))?,
-            )
+            let corrupt = |error| corruption_error(format!("log entry {}: {error}", id.index));
+            EntryPayload::Membership(decode_membership(&payload.bytes).map_err(corrupt)?)
         }
     };
     Ok(Entry { log_id: id.into(), payload })

@@ -70,9 +70,8 @@ fn read_records(content: &mut LogContents, bytes: &[u8]) -> io::Result<()> {
         };
         if !is_in_sequence {
             let (offset, last) = (content.offset, super::describe_entry(last));
-            return Err(corruption_error(format!(
-                "the record at byte {offset} is out of sequence (preceded by {last})"
-            )));
+            let problem = format!("the record at byte {offset} is out of sequence (preceded by {last})");
+            return Err(corruption_error(problem));
         }
         content.apply_record(record, length, checksum, 0, 0);
     }

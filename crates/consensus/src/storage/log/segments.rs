@@ -198,11 +198,10 @@ impl LogContents {
 /// A write-ahead log stored in segment files.
 pub(super) struct SegmentedWal {
     dir: PathBuf,
-    segment_bytes: u64,
+    limits: WalLimits,
     content: LogContents,
     /// Total size of the records appended since the log was opened.
     appended_bytes: u64,
-    unwritten_bytes_max: u64,
     /// Data to be written by the next sync.
     pending: Vec<SegmentWrite>,
     /// Segments to be freed by the next sync.
@@ -217,10 +216,9 @@ impl SegmentedWal {
         let writer = WalWriter::start(dir, unused, limits.segment_bytes)?;
         let mut log = Self {
             dir: dir.to_path_buf(),
-            segment_bytes: limits.segment_bytes,
+            limits,
             content,
             appended_bytes: 0,
-            unwritten_bytes_max: limits.unwritten_bytes_max,
             pending: Vec::new(),
             freed: Vec::new(),
             writer,
@@ -239,7 +237,7 @@ impl SegmentedWal {
     }
 
     fn write(&mut self, record: Record) -> io::Result<()> {
-        if self.content.offset >= self.segment_bytes {
+        if self.content.offset >= self.limits.segment_bytes {
             self.start_segment();
         }
         if self.pending.is_empty() {
@@ -281,10 +279,6 @@ pub(super) fn is_next_index(last: Option<StoredLogId>, index: u64) -> bool {
     last.is_none_or(|last| last.index() + 1 == index)
 }
 
-fn invalid_input<T>(what: String) -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::InvalidInput, what))
-}
-
 impl Wal for SegmentedWal {
     fn state(&self) -> WalState {
         self.content.state
@@ -314,7 +308,7 @@ impl Wal for SegmentedWal {
 
     fn purge_point_for_size(&self, bytes: u64) -> Option<u64> {
         let segments = &self.content.segments;
-        let retained_count = usize::try_from(bytes / self.segment_bytes).unwrap_or(usize::MAX).max(1);
+        let retained_count = usize::try_from(bytes / self.limits.segment_bytes).unwrap_or(usize::MAX).max(1);
         segments.iter().take(segments.len().saturating_sub(retained_count)).filter_map(|segment| segment.last).max()
     }
 
@@ -322,7 +316,7 @@ impl Wal for SegmentedWal {
     /// followers can commit without it, so it would otherwise run out of memory.
     fn append(&mut self, entries: &mut dyn Iterator<Item = (StoredLogId, StoredPayload)>) -> io::Result<()> {
         let unwritten = self.appended_bytes - self.writer.written_bytes();
-        if unwritten > self.unwritten_bytes_max {
+        if unwritten > self.limits.unwritten_bytes_max {
             let problem = format!("the disk cannot keep up: {unwritten} bytes of the log are waiting to be written");
             return Err(io::Error::new(io::ErrorKind::TimedOut, problem));
         }
@@ -330,9 +324,8 @@ impl Wal for SegmentedWal {
             let last = self.content.state.last;
             if !is_next_index(last, id.index()) || last > Some(id) {
                 let (index, last) = (id.index(), super::describe_entry(last));
-                return invalid_input(format!(
-                    "cannot append entry {index} after {last}: its index or term is out of order"
-                ));
+                let problem = format!("cannot append entry {index} after {last}: its index or term is out of order");
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
             }
             self.write(Record::Entry(id, payload))?;
         }
@@ -346,11 +339,10 @@ impl Wal for SegmentedWal {
             Some(entry) => Some(entry.id),
             None if entries.first_index() == Some(from) => state.purged,
             None => {
-                return invalid_input(format!(
-                    "cannot truncate the log at entry {from}: no such entry (purged: {}, last: {})",
-                    super::describe_entry(state.purged),
-                    super::describe_entry(state.last)
-                ));
+                let (purged, last) = (super::describe_entry(state.purged), super::describe_entry(state.last));
+                let problem =
+                    format!("cannot truncate the log at entry {from}: no such entry (purged: {purged}, last: {last})");
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
             }
         };
         self.write(Record::Truncate(last))

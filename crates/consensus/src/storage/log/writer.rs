@@ -139,6 +139,7 @@ struct OpenSegment {
     length: u64,
 }
 
+#[derive(Default)]
 struct SegmentFiles {
     dir: PathBuf,
     growth_bytes: u64,
@@ -157,17 +158,8 @@ struct SegmentFiles {
 
 impl SegmentFiles {
     fn new(dir: &Path, unused: Vec<PathBuf>, segment_bytes: u64, direct: bool) -> Self {
-        Self {
-            dir: dir.to_path_buf(),
-            growth_bytes: segment_bytes.min(GROWTH_BYTES_MAX),
-            unused,
-            spares: VecDeque::new(),
-            removal_failed: false,
-            has_unsynced_removal: false,
-            open: None,
-            direct,
-            buffer: Vec::new(),
-        }
+        let growth_bytes = segment_bytes.min(GROWTH_BYTES_MAX);
+        Self { dir: dir.to_path_buf(), growth_bytes, unused, direct, ..Self::default() }
     }
 
     fn write(&mut self, part: &SegmentWrite, durably: bool) -> io::Result<()> {
@@ -207,10 +199,8 @@ impl SegmentFiles {
     /// Writes the buffer, excluding its alignment padding, at the file offset `start`.
     fn write_blocks(&mut self, open: &mut OpenSegment, padding: usize, start: u64, durably: bool) -> io::Result<()> {
         if !durably {
-            return File::options()
-                .write(true)
-                .open(segment_path(&self.dir, open.number))?
-                .write_all_at(&self.buffer[padding..], start);
+            let file = File::options().write(true).open(segment_path(&self.dir, open.number))?;
+            return file.write_all_at(&self.buffer[padding..], start);
         }
         let mut done = 0;
         while self.direct && padding + done < self.buffer.len() {
