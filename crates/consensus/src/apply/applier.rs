@@ -148,6 +148,7 @@ impl Applier {
                 Outcomes::default()
             }
         };
+        debug_assert!(self.published.state.read().applied() == Some(entry), "the state records every entry");
         if StateHashes::should_record(entry.index) {
             let hash = self.published.state.write().state_hash();
             self.published.state_hashes.lock().record(entry, hash);

@@ -90,6 +90,7 @@ impl LeaderClock {
     /// time is only counted if `has_deadlines` is set, because log time normally does not advance in an idle cluster.
     fn advance(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) -> Option<u64> {
         let running = self.running.as_ref()?;
+        debug_assert!(running.base_at <= running.last_quorum_at + QUORUM_SILENCE_MAX, "the base is not in a stall");
         let real_time = real_time.min(running.last_quorum_at + QUORUM_SILENCE_MAX);
         let reading = running.base_micros.saturating_add(self.to_log_micros(real_time.saturating_sub(running.base_at)));
         let bound = (applied.0 * MICROS_PER_MS).saturating_add(STEP_MICROS_MAX);

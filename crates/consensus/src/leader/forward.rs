@@ -166,6 +166,7 @@ pub(crate) fn pack_commands(
         }
         bytes += forwarded.command.len();
         message.commands.push(pb::ForwardedCommand { id: *next_id, command: forwarded.command });
+        debug_assert!(!pending.contains_key(next_id), "a command id is never reused");
         pending.insert(*next_id, forwarded.reply);
         *next_id += 1;
     }

@@ -358,6 +358,8 @@ impl Proposer {
 
     async fn write(&self, at: LogTime, leader: LeaderStamp, batch: ProposalBatch) -> Result<(), RaftStopped> {
         let ProposalBatch { commands, replies, is_expensive } = batch;
+        debug_assert!(leader.node == self.leadership.raft.node_id().0, "a leader stamps entries with its own id");
+        debug_assert!(replies.len() <= commands.len(), "every reply belongs to a command");
         let bytes = codec::encode_batch(at, leader, &commands);
         let in_flight = Arc::clone(&self.in_flight);
         in_flight.entries.fetch_add(1, Ordering::AcqRel);

@@ -52,6 +52,7 @@ impl ReadIndex {
                 if count == 0 {
                     break;
                 }
+                debug_assert!(round.len() == count, "no reader is left over from an earlier round");
                 let timeout = leadership.network.transport.timing.call_timeout(ROUND_TIMEOUT);
                 let result = tokio::time::timeout(timeout, request_read_point(&leadership, &quorum)).await;
                 let point = result.ok().flatten();
@@ -120,6 +121,7 @@ pub(crate) async fn confirm_as_leader(leadership: &Leadership, quorum: &QuorumCh
     // If this node starts a new leadership after this line, the index is still correct, but the quorum will not confirm
     // this vote.
     let vote = quorum.own_vote().await?;
+    debug_assert!(vote.leader_id.node_id == *raft.node_id(), "a leader confirms only its own vote");
     // Only the index is needed from openraft, so any acknowledgement within the leader lease is sufficient. This must
     // come first because it fails on a leader that has lost its quorum. Such a leader must not send the heartbeats
     // below, which would keep its followers from electing a new leader.

@@ -486,4 +486,26 @@ mod tests {
         assert_send(node.stopped());
         assert_send(node.shutdown());
     }
+
+    /// A new leader resumes log time from its last contact with the previous one.
+    #[tokio::test]
+    async fn leader_contact_advances_unwritten_time() {
+        let dir = TempDir::new().unwrap();
+        let (node, _) = testing::start(dir.path()).await;
+        let instance = node.instance();
+        // Every applied entry resets the unwritten time, so one contact may not be enough.
+        let advanced = async {
+            loop {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                let before = instance.published.log_clock.unwritten.get();
+                instance.leadership.record_leader_contact();
+                if instance.published.log_clock.unwritten.get() > before {
+                    break;
+                }
+            }
+        };
+        tokio::time::timeout(TEST_TIMEOUT, advanced).await.expect("the contact is recorded");
+        assert!(instance.leadership.since_leader_contact().is_some());
+        node.shutdown().await;
+    }
 }

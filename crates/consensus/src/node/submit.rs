@@ -349,6 +349,7 @@ mod tests {
             Ok(rejection),
             "its call is over"
         );
+        assert_eq!(node.instance.reported_time.load(Ordering::Acquire), 70_000);
         let command = codec::decode_command(&node.instance.encode(None, open(1), now).unwrap()).unwrap();
         assert_eq!(command.not_after, Some(LogTime(70_000 + LOG_TIME_STEP_MS_MAX)));
         node.shutdown().await;

@@ -94,6 +94,7 @@ impl PendingProposals {
         for proposal in self.postponed.drain(self.postponed.len().min(PENDING_MAX)..) {
             proposal.reply.send(ProposalResult::Busy);
         }
+        debug_assert!(allow_expensive || total_cost <= CHEAP_CLOSE_COST_MAX, "a cheap entry stays within its budget");
         self.ready.splice(..0, resumed);
         let (commands, replies) = self.take_within_size_limits();
         ProposalBatch { commands, replies, is_expensive: total_cost > CHEAP_CLOSE_COST_MAX }
@@ -106,6 +107,7 @@ impl PendingProposals {
             bytes <= ENTRY_BYTES_MAX || bytes == proposal.command.len()
         });
         let count = fits.count();
+        debug_assert!(count > 0 || self.ready.is_empty(), "the first command always fits");
         self.ready.drain(..count).map(|proposal| (proposal.command, proposal.reply)).unzip()
     }
 }

@@ -40,6 +40,7 @@ impl EntryInFlight {
         let replies = std::mem::take(&mut self.replies).into_iter();
         let failure = match result {
             Ok(response) => {
+                debug_assert!(replies.len() <= response.data.0.len(), "every reply gets an outcome");
                 self.leadership.commit_latency.record_since(self.proposed_at);
                 for (reply, outcome) in replies.zip(response.data.0) {
                     reply.send(ProposalResult::Applied(outcome));
@@ -55,6 +56,7 @@ impl EntryInFlight {
 
 impl Drop for EntryInFlight {
     fn drop(&mut self) {
+        debug_assert!(self.in_flight.entries.load(Ordering::Acquire) > 0, "an entry is counted until it is dropped");
         self.in_flight.expensive_entries.fetch_sub(self.is_expensive.into(), Ordering::AcqRel);
         self.in_flight.commands.fetch_sub(self.commands, Ordering::AcqRel);
         self.in_flight.entries.fetch_sub(1, Ordering::AcqRel);

@@ -166,6 +166,7 @@ impl Flusher {
         failpoint!("log::mark::before")?;
         let mut marker_state = self.marker_state.lock();
         let current = marker_state.file.get();
+        debug_assert!(truncations <= marker_state.truncations, "the truncation count never decreases");
         // If the log was truncated during this fsync, `durable.last` may have been removed and must not be recorded.
         let last = if truncations == marker_state.truncations { durable.last } else { current.last };
         let marker = DurabilityMarker { last, vote: durable.vote };

@@ -115,6 +115,7 @@ fn run(mut files: SegmentFiles, jobs: &Receiver<WriteJob>, written: &AtomicU64) 
         let result = durably.and_then(|durably| job.writes.iter().try_for_each(|part| files.write(part, durably)));
         let failed = result.is_err();
         if !failed {
+            debug_assert!(job.end_position >= written.load(Ordering::Acquire), "jobs are written in order");
             written.store(job.end_position, Ordering::Release);
         }
         job.done.report(result);
@@ -168,6 +169,7 @@ impl SegmentFiles {
         }
         let mut open = self.open.take().filter(|open| open.number == part.segment).expect("a file is begun first");
         let start = open.end - open.tail.len() as u64;
+        debug_assert!(start.is_multiple_of(BLOCK_BYTES as u64), "a write starts at a block boundary");
         let end = open.end + part.bytes.len() as u64;
         // Pad the write to a block boundary.
         let mut to = end.next_multiple_of(BLOCK_BYTES as u64);
@@ -252,6 +254,7 @@ impl SegmentFiles {
     fn recycle(&mut self, freed: Vec<u64>) {
         self.removal_failed &= freed.is_empty();
         self.spares.extend(freed);
+        debug_assert!(self.spares.iter().is_sorted(), "segments are freed in order");
     }
 
     fn has_excess_spares(&self) -> bool {
