@@ -27,7 +27,7 @@ static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(3);
 ///
 /// Never panics, because the semaphore is never closed.
 pub async fn acquire_cluster_permit() -> SemaphorePermit<'static> {
-    CLUSTER_PERMITS.acquire().await.expect("it is never closed")
+    CLUSTER_PERMITS.acquire().await.expect("the semaphore is never closed")
 }
 
 /// Returns the seed from `LEASEHOLD_SEED`, or a random one, and prints the command that reproduces the run.
@@ -35,7 +35,7 @@ pub async fn acquire_cluster_permit() -> SemaphorePermit<'static> {
 /// # Panics
 ///
 /// Panics if `LEASEHOLD_SEED` is not a number.
-#[expect(clippy::print_stderr, reason = "the way to repeat a test belongs to its output")]
+#[expect(clippy::print_stderr, reason = "prints how to reproduce the test")]
 pub fn test_seed(test: &str) -> u64 {
     let configured = std::env::var("LEASEHOLD_SEED").ok().map(|text| text.parse().expect("LEASEHOLD_SEED is a number"));
     let seed = configured.unwrap_or_else(random_seed);
@@ -128,7 +128,7 @@ impl TestRun {
         Ok(check(&self.collect_checker_input(None).await?.0))
     }
 
-    #[expect(clippy::print_stderr, reason = "what a run did belongs to its output")]
+    #[expect(clippy::print_stderr, reason = "prints the run's summary")]
     async fn collect_checker_input(&mut self, lost_node: Option<u64>) -> Result<(CheckerInput, Recovery)> {
         let (healed_at, granted) = (Moment::now(), self.workload.grant_count());
         // The checker decides whether there was enough progress.
@@ -156,7 +156,7 @@ impl TestRun {
         Ok((CheckerInput { history, node_logs, ..CheckerInput::default() }, recovery))
     }
 
-    #[expect(clippy::print_stderr, reason = "what a run did belongs to its output")]
+    #[expect(clippy::print_stderr, reason = "prints the run's summary")]
     async fn check_invariants(mut self, lost_node: Option<u64>, required_invariants: &[Invariant]) -> Result<()> {
         let (checker_input, recovery) = self.collect_checker_input(lost_node).await?;
         let mut report = check(&checker_input);

@@ -230,18 +230,18 @@ mod tests {
         ids.compare(SAMPLE_OUTPUT, "LOCK  TOKEN             LEFT\na     7000000000000007  8s\n").unwrap();
         assert_eq!(ids.to_run_ids("leasehold release a 1000000000000001"), "leasehold release a 7000000000000007");
         let other = |run: &str| IdMap::default().compare(SAMPLE_OUTPUT, run).is_err();
-        assert!(other("LOCK  TOKEN             LEFT\nb     7000000000000007  8s\n"), "another name");
-        assert!(other("LOCK  TOKEN             LEFT\na     7000000000000007\n"), "a column less");
-        assert!(other("LOCK  TOKEN             LEFT\n"), "a line less");
-        assert!(other("LOCK  TOKEN             LEFT\na     7000000000000007  8s\nmore\n"), "a line more");
+        assert!(other("LOCK  TOKEN             LEFT\nb     7000000000000007  8s\n"), "different name");
+        assert!(other("LOCK  TOKEN             LEFT\na     7000000000000007\n"), "missing column");
+        assert!(other("LOCK  TOKEN             LEFT\n"), "missing line");
+        assert!(other("LOCK  TOKEN             LEFT\na     7000000000000007  8s\nmore\n"), "extra line");
     }
 
     #[test]
     fn page_ids_map_one_to_one_to_run_ids() {
         let mut ids = IdMap::default();
         ids.compare("1000000000000001\n", "7000000000000007\n").unwrap();
-        assert!(ids.compare("1000000000000001\n", "7000000000000008\n").is_err(), "another one");
-        assert!(ids.compare("1000000000000002\n", "7000000000000007\n").is_err(), "the same for another one");
+        assert!(ids.compare("1000000000000001\n", "7000000000000008\n").is_err(), "one ID, two values");
+        assert!(ids.compare("1000000000000002\n", "7000000000000007\n").is_err(), "two IDs, one value");
         ids.compare("1000000000000002 1000000000000001\n", "7000000000000009 7000000000000007\n").unwrap();
         ids.compare("after 12.0\n", "after 31.2\n").unwrap();
         assert_eq!(ids.to_run_ids("watch --after 12.0"), "watch --after 31.2");

@@ -4,7 +4,7 @@
     unreachable_pub,
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "the targets' sources are the fuzz workspace's"
+    reason = "the sources belong to the fuzz workspace"
 )]
 
 use std::collections::BTreeSet;
@@ -46,9 +46,9 @@ fn dump_corpus_replays_without_panic() {
 }
 
 fn file_stems(dir: &str) -> BTreeSet<String> {
-    let entries = std::fs::read_dir(fuzz_dir().join(dir)).expect("a folder of the fuzz targets");
+    let entries = std::fs::read_dir(fuzz_dir().join(dir)).expect("read the fuzz directory");
     let stem = |path: PathBuf| path.file_stem().expect("a name").to_string_lossy().into_owned();
-    entries.map(|entry| stem(entry.expect("an entry of it").path())).collect()
+    entries.map(|entry| stem(entry.expect("read an entry").path())).collect()
 }
 
 /// Catches targets whose corpus is never replayed, and corpora that have no target.
@@ -60,14 +60,14 @@ fn every_fuzz_target_has_binary_corpus_and_replay_test() {
     }
     for name in CRATES {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../crates/{name}/src/fuzzing.rs"));
-        let source = std::fs::read_to_string(&path).expect("the targets of a crate");
+        let source = std::fs::read_to_string(&path).expect("read the targets");
         let list = source.split("const TARGETS").nth(1).and_then(|rest| rest.split("];").next()).expect("a list");
         replayed.extend(list.split("(\"").skip(1).filter_map(|rest| rest.split('"').next()).map(str::to_owned));
     }
     assert!(replayed.len() >= 20, "{replayed:?}");
     assert_eq!(file_stems("targets"), replayed);
     assert_eq!(file_stems("corpus"), replayed);
-    let manifest = std::fs::read_to_string(fuzz_dir().join("Cargo.toml")).expect("the manifest");
+    let manifest = std::fs::read_to_string(fuzz_dir().join("Cargo.toml")).expect("read Cargo.toml");
     for name in &replayed {
         assert!(manifest.contains(&format!("path = \"targets/{name}.rs\"")), "{name} is not in Cargo.toml");
     }

@@ -242,7 +242,7 @@ mod tests {
             Err(error) => return error.to_string(),
         };
         let (workload, load) = command.workload().unwrap();
-        validate(&workload, load, load.connections).expect_err("is refused").message
+        validate(&workload, load, load.connections).expect_err("should be rejected").message
     }
 
     #[test]

@@ -76,9 +76,9 @@ impl LeaderHarness {
     /// # Panics
     /// If the message is malformed.
     pub fn receive(&mut self, message: Vec<u8>) {
-        let message = pb::ForwardRequest::decode(Bytes::from(message)).expect("a message that was just encoded");
+        let message = pb::ForwardRequest::decode(Bytes::from(message)).expect("the message was just encoded");
         forward::propose_forwarded(message, || LEVEL_MAX, &self.handle, &self.result_sender)
-            .expect("commands that were just encoded");
+            .expect("the commands were just encoded");
     }
 
     /// Completes the queued commands with these outcomes.
@@ -94,7 +94,7 @@ impl LeaderHarness {
         let mut completed = Vec::new();
         let _ = self.results.recv_many(&mut completed, COMMANDS_PER_ENTRY_MAX).now_or_never();
         let messages = forward::pack_results(&mut completed);
-        assert_eq!(messages.len(), 1, "so few fit into one message");
+        assert_eq!(messages.len(), 1, "should fit in one message");
         messages[0].encode_to_vec()
     }
 
@@ -134,7 +134,7 @@ impl FollowerHarness {
     /// If they do not fit into one message.
     pub fn encode_request(&mut self) -> Vec<u8> {
         let mut messages = forward::pack_commands(&mut self.buffer, &mut self.in_flight, &mut self.next_id);
-        assert_eq!(messages.len(), 1, "one message was expected");
+        assert_eq!(messages.len(), 1, "expected one message");
         messages.pop().unwrap_or_default().encode_to_vec()
     }
 
@@ -143,7 +143,7 @@ impl FollowerHarness {
     /// # Panics
     /// If the message is malformed.
     pub fn handle_response(&mut self, response: Vec<u8>) {
-        let message = pb::ForwardResponse::decode(Bytes::from(response)).expect("a message that was just encoded");
+        let message = pb::ForwardResponse::decode(Bytes::from(response)).expect("the message was just encoded");
         forward::deliver_results(message, &mut self.in_flight);
     }
 
@@ -154,7 +154,7 @@ impl FollowerHarness {
     pub fn take_outcomes(&mut self) -> Vec<Outcome> {
         let take_outcome = |mut receiver: oneshot::Receiver<ProposalResult>| match receiver.try_recv() {
             Ok(ProposalResult::Applied(outcome)) => outcome,
-            other => panic!("an outcome was expected, not {other:?}"),
+            other => panic!("expected an outcome, got {other:?}"),
         };
         self.receivers.drain(..).map(take_outcome).collect()
     }

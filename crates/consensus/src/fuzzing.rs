@@ -52,7 +52,7 @@ fn membership() -> Membership {
         level_max: 2,
     };
     let nodes = (1..=3).map(|id| (RaftId(id), member(id))).collect::<std::collections::BTreeMap<_, _>>();
-    Membership::new(vec![[RaftId(1), RaftId(2), RaftId(3)].into()], nodes).expect("all voters are there")
+    Membership::new(vec![[RaftId(1), RaftId(2), RaftId(3)].into()], nodes).expect("all voters are members")
 }
 
 /// Returns entries of every kind.
@@ -75,13 +75,13 @@ fn run_memberships(data: &[u8]) -> bool {
     let round_tripped = codec::decode::<Membership>(&codec::encode(membership));
     assert_eq!(round_tripped.as_ref(), Ok(membership));
     let voters = membership.voter_ids().count();
-    assert!(voters <= membership.nodes().count(), "a voter is no member: {membership:?}");
+    assert!(voters <= membership.nodes().count(), "a voter is not a member: {membership:?}");
     true
 }
 
 fn membership_seeds() -> Vec<Vec<u8>> {
     let joint = Membership::new(vec![[RaftId(1), RaftId(2)].into(), [RaftId(2), RaftId(3)].into()], membership_nodes())
-        .expect("all voters are there");
+        .expect("all voters are members");
     vec![codec::encode(&membership()), codec::encode(&joint)]
 }
 

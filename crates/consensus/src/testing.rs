@@ -54,6 +54,6 @@ pub(crate) async fn start_with(data_dir: &Path, tuning: Tuning, storage: Storage
     let node = Node::start(options, listener, Arc::new(NoopObserver)).await.unwrap();
     let mut ready = node.applied();
     let bootstrapped = ready.wait_for(|_| node.state().cluster().is_some());
-    tokio::time::timeout(TEST_TIMEOUT, bootstrapped).await.expect("it is founded").unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, bootstrapped).await.expect("should bootstrap").unwrap();
     (node, Member { peer_address: address, incarnation, ..Member::default() })
 }

@@ -46,7 +46,7 @@ async fn pause_lasts_until_disabled_without_blocking_other_tasks() {
     let mut polls = 0;
     while status("grant::answer::before").paused == 0 {
         polls += 1;
-        assert!(polls < POLLS_MAX, "the task does not come to the failpoint");
+        assert!(polls < POLLS_MAX, "the task never reached the failpoint");
         tokio::task::yield_now().await;
     }
     // The only worker thread still runs other tasks.

@@ -56,7 +56,7 @@ fn every_failpoint_is_listed_and_used_exactly_once() {
         POINTS.iter().map(|point| ((point.name.to_owned(), macro_argument(point.kind).to_owned()), 1)).collect();
     assert_eq!(listed.len(), POINTS.len(), "a name is listed twice");
     let unused: Vec<_> = listed.keys().filter(|name| !used.contains_key(*name)).collect();
-    assert!(unused.is_empty(), "listed and not in the sources: {unused:?}");
+    assert!(unused.is_empty(), "listed but not in the sources: {unused:?}");
     let mismatched: Vec<_> = used.iter().filter(|(name, count)| listed.get(*name) != Some(count)).collect();
     assert!(mismatched.is_empty(), "not listed, or used more than once: {mismatched:?}");
     assert!(POINTS.len() >= 45, "{} failpoints", POINTS.len());

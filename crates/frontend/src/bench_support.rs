@@ -17,7 +17,7 @@ use crate::{convert, validate};
 /// Panics if `bytes` is not a valid request with a request id.
 #[must_use]
 pub fn decode_acquire(bytes: Bytes, limits: &Limits) -> Operation {
-    let mut message = v1::AcquireRequest::decode(bytes).expect("a message that was just encoded");
+    let mut message = v1::AcquireRequest::decode(bytes).expect("the message was just encoded");
     let namespace = validate::namespace(std::mem::take(&mut message.namespace)).expect("a valid namespace");
     let id = message.request_id.expect("a request with an id");
     let (request, lowest_unanswered) = (validate::request_id(id).expect("a valid id"), message.lowest_unanswered);
@@ -36,6 +36,6 @@ pub fn encode_response(outcome: Outcome) -> Vec<u8> {
     match outcome {
         Outcome::Granted(granted) => convert::granted(granted).encode_to_vec(),
         Outcome::Held(held) => convert::held(held).encode_to_vec(),
-        other => panic!("granted or held was expected, not {other:?}"),
+        other => panic!("expected granted or held, got {other:?}"),
     }
 }

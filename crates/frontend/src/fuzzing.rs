@@ -51,7 +51,7 @@ fn requests(data: &[u8]) -> bool {
                     Outcome::Refused(Rejection::Invalid { field, .. }) => !exempt_fields.contains(&field.as_str()),
                     _ => false,
                 };
-                assert!(!malformed, "{text} passed the checks, but comes to {outcome:?}");
+                assert!(!malformed, "{text} passed validation but returned {outcome:?}");
                 encode_outcome(outcome);
                 is_parsed = true;
             }

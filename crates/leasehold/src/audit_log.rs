@@ -129,7 +129,7 @@ mod tests {
         drop((unblock_sender, log));
         let written: String = written.iter().collect();
         let (kept, loss_report): (Vec<&str>, Vec<&str>) = written.lines().partition(|line| !line.contains("lost"));
-        let [loss_report] = loss_report[..] else { panic!("one line tells of the lost ones: {loss_report:?}") };
+        let [loss_report] = loss_report[..] else { panic!("expected one line about the loss: {loss_report:?}") };
         assert!(kept.len() >= QUEUED_LINES_MAX && kept[0] == "0", "{}", kept.len());
         let lost = count - kept.len();
         assert_eq!(loss_report, format!(r#"{{"act":"lose_lines","lost":{lost},"target":"audit"}}"#));

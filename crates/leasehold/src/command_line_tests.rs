@@ -49,7 +49,7 @@ fn namespace_flag_and_verbatim_variable_keep_quotes() {
         assert_eq!((client.options().namespace.as_str(), warnings.len()), (input, 1), "{warnings:?}");
     }
     let variables = [("LEASEHOLD_NAMESPACE", "'prod'"), ("LEASEHOLD_NAMESPACE_VERBATIM", "'prod'")];
-    assert_eq!(parse_ls("ls", &variables).0.options().namespace, "'prod'", "by a lock around this");
+    assert_eq!(parse_ls("ls", &variables).0.options().namespace, "'prod'", "set by an outer lock");
 }
 
 #[test]
@@ -66,8 +66,8 @@ fn invalid_variable_is_rejected_only_by_commands_that_use_it() {
     let invalid_variables = [("LEASEHOLD_NAMESPACE", "\"prod"), ("LEASEHOLD_NODE_ID", "'one'")];
     let error = parse_with_env("ls", &invalid_variables).unwrap_err();
     assert!(error.starts_with("LEASEHOLD_NAMESPACE: ") && error.ends_with("write prod"), "{error}");
-    assert!(parse_with_env("ls --namespace prod", &invalid_variables).is_ok(), "a flag wins");
-    assert!(parse_with_env("dev", &invalid_variables).is_ok(), "it has no namespace");
+    assert!(parse_with_env("ls --namespace prod", &invalid_variables).is_ok(), "the flag takes precedence");
+    assert!(parse_with_env("dev", &invalid_variables).is_ok(), "dev takes no namespace");
     let error = parse_with_env("serve", &invalid_variables).unwrap_err();
     assert!(error.starts_with("LEASEHOLD_NODE_ID: ") && error.contains("--node-id"), "{error}");
     let error = parse_with_env("serve --node-id two", &invalid_variables).unwrap_err();
@@ -83,7 +83,7 @@ fn serve_records_source_of_each_setting() {
     assert_eq!(args.given.variable_name("node-id"), Some("LEASEHOLD_NODE_ID"));
     assert_eq!(args.given.raw_value("data-dir"), Some(OsStr::new("'d'")));
     assert!(args.given.is_set_by_flag("listen") && !args.given.is_set_by_flag("data-dir"));
-    assert_eq!(args.given.variable_name("peers"), None, "set to nothing");
+    assert_eq!(args.given.variable_name("peers"), None, "empty value");
 }
 
 #[test]

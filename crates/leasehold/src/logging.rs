@@ -193,7 +193,7 @@ mod tests {
         for text in ["wran", "loud", "yes", "wran,openraft=debug"] {
             assert!(parse_filter(text).unwrap_err().contains("off, error, warn, info, debug or trace"), "{text}");
         }
-        assert!(parse_filter("info,jobs").is_ok(), "the rest is logged");
+        assert!(parse_filter("info,jobs").is_ok(), "logging stays enabled");
         for text in ["info;leasehold=debug", "info leasehold=debug", "info,leasehold:debug"] {
             assert!(parse_filter(text).unwrap_err().ends_with("leasehold=debug"), "{text}");
         }

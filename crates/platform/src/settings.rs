@@ -397,7 +397,7 @@ mod tests {
         for empty in ["", " ", "\"\"", "''", "\r\n", "\u{feff}"] {
             assert_eq!(read(empty, None), None, "{empty:?}");
         }
-        assert_eq!(read("'a'", Some("'a'")).as_deref(), Some("'a'"), "said to be meant to the letter");
-        assert_eq!(read("'a'", Some("'b'")).as_deref(), Some("a"), "set anew since");
+        assert_eq!(read("'a'", Some("'a'")).as_deref(), Some("'a'"), "marked as verbatim");
+        assert_eq!(read("'a'", Some("'b'")).as_deref(), Some("a"), "changed since");
     }
 }

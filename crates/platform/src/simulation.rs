@@ -22,7 +22,7 @@ impl Simulation {
     /// If a simulation is already running on this thread.
     pub fn start(seed: u64) -> Self {
         SEEDED_RNG.with_borrow_mut(|running| {
-            assert!(running.is_none(), "one simulation at a time on a thread");
+            assert!(running.is_none(), "one simulation per thread");
             *running = Some(StdRng::seed_from_u64(seed));
         });
         Self(())

@@ -112,7 +112,7 @@ impl Model {
                 let same = final_values.windows(2).all(|two| two[0] == two[1]);
                 (Reply::Integer(1), if same { UnsupportedBehavior::None } else { UnsupportedBehavior::DifferentValues })
             }
-            _ => panic!("{words:?} is none of the model's commands"),
+            _ => panic!("the model does not support {words:?}"),
         }
     }
 }

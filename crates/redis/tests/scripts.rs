@@ -84,7 +84,7 @@ proptest! {
     #[test]
     fn random_scripts_terminate_and_uphold_invariants(bytes in vec(any::<u8>(), 0..200), first in arb_entry(), second in arb_entry()) {
         let body = programs::generate_program(&bytes);
-        let script = Script::parse(body.as_bytes()).expect("the generator writes what is understood");
+        let script = Script::parse(body.as_bytes()).expect("generated scripts should parse");
         let keys = [Bytes::from_static(b"k1"), Bytes::from_static(b"k2")];
         let args = [Bytes::from_static(b"me"), Bytes::from_static(b"30000")];
         let entries = [first, second];

@@ -44,7 +44,7 @@ fn held_lock_uses_at_most_400_bytes() {
     acquire_locks(&mut log, 1, WARMUP_COUNT);
     let bytes = measure(|| acquire_locks(&mut log, WARMUP_COUNT, LOCK_COUNT)).bytes_current
         / (LOCK_COUNT - WARMUP_COUNT).cast_signed();
-    assert!(bytes <= BYTES_PER_LOCK_MAX, "{bytes} bytes for each lock");
+    assert!(bytes <= BYTES_PER_LOCK_MAX, "{bytes} bytes per lock");
     println!("{bytes} bytes for each lock");
 }
 
@@ -96,6 +96,6 @@ fn ended_hold_uses_at_most_100_bytes() {
     acquire_and_release_holds(&mut log, &mut rng, 0, WARMUP_COUNT);
     let bytes = measure(|| acquire_and_release_holds(&mut log, &mut rng, WARMUP_COUNT, HOLD_COUNT)).bytes_current
         / (HOLD_COUNT - WARMUP_COUNT).cast_signed();
-    assert!(bytes <= 100, "{bytes} bytes for each ended hold");
+    assert!(bytes <= 100, "{bytes} bytes per ended hold");
     println!("{bytes} bytes for each ended hold");
 }

@@ -14,7 +14,7 @@ fn run(data: &[u8]) -> bool {
     let mut logs = [log.clone(), log];
     NodeLog::propagate_commits(&mut logs);
     for log in &logs {
-        assert!(log.committed().count() >= committed, "what is committed stays so");
+        assert!(log.committed().count() >= committed, "commits are never undone");
         assert!(log.entries.iter().map(|entry| entry.id()).eq(ids.iter().copied()));
         let _ = log.is_complete();
         let _ = log.entries.iter().filter(|entry| entry.is_stamped_by_its_leader()).count();

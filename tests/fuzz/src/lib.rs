@@ -55,7 +55,7 @@ pub const fn entry_point(targets: &[Target], name: &str) -> fn(&[u8]) -> bool {
         }
         index += 1;
     }
-    panic!("no target has this name")
+    panic!("unknown fuzz target")
 }
 
 const fn bytes_eq(one: &[u8], other: &[u8]) -> bool {

@@ -26,7 +26,7 @@ pub(crate) fn replay(fuzz_dir: &Path, targets: &[Target]) {
         assert!(!seeds.is_empty(), "{name} has no seeds");
         for (number, seed) in seeds.iter().enumerate() {
             let _reporter = PanicReporter(name, format!("seed {number}"));
-            assert!(run(seed), "seed {number} of {name} is not understood");
+            assert!(run(seed), "{name} rejected seed {number}");
         }
         let path = fuzz_dir.join(format!("corpus/{name}.txt"));
         let corpus = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

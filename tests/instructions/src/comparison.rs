@@ -91,7 +91,7 @@ mod tests {
         assert!(verdict.is_failure());
         let message = verdict.message("apply/locks", Some(100.0), 103.1, 3.0).unwrap();
         for part in ["FAILED", "apply/locks", "103.1", "100.0", "3.1 % more", "tolerance is 3 %", UPDATE_COMMAND] {
-            assert!(message.contains(part), "{part} is not in: {message}");
+            assert!(message.contains(part), "{part} missing from: {message}");
         }
     }
 
@@ -101,7 +101,7 @@ mod tests {
         assert!(!verdict.is_failure());
         let message = verdict.message("apply/locks", Some(100.0), 90.0, 3.0).unwrap();
         for part in ["LOWER", "90.0", "100.0", "10.0 % less", UPDATE_COMMAND] {
-            assert!(message.contains(part), "{part} is not in: {message}");
+            assert!(message.contains(part), "{part} missing from: {message}");
         }
     }
 

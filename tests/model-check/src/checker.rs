@@ -67,7 +67,7 @@ impl Model for ScenarioModel {
 
 /// Explores a scenario exhaustively, stopping at the first violation.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "how long it took is told, and nothing follows from it")]
+#[expect(clippy::disallowed_methods, reason = "the elapsed time is only reported")]
 pub fn check(scenario: Scenario, threads: usize) -> Report {
     let started = Instant::now();
     let run = Arc::new(CheckRun::new(scenario));

@@ -279,7 +279,7 @@ mod tests {
     fn unblocked_waiter_is_detected() {
         let free = view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Shared)]);
         assert_eq!(find_unblocked_waiter(&free, &[false, false]), Some((2, 1)));
-        assert_eq!(find_unblocked_waiter(&free, &[true, false]), None, "a lock-delay runs");
+        assert_eq!(find_unblocked_waiter(&free, &[true, false]), None, "a lock-delay is active");
         let behind =
             view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Exclusive), waiter(3, Mode::Shared)]);
         assert_eq!(find_unblocked_waiter(&behind, &[false, false]), None);
@@ -308,11 +308,11 @@ mod tests {
         assert_eq!(
             find_overtaken_waiter((3, 1), &before, &after, &changes),
             None,
-            "the writer has left, and waits again"
+            "the writer left the queue and rejoined"
         );
         changes.dequeued.clear();
         changes.converted_tokens.push(9);
-        assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), None, "a convert goes ahead");
+        assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), None, "a conversion has priority");
     }
 
     #[test]

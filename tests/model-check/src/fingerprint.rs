@@ -52,7 +52,7 @@ pub(super) fn fingerprint(scenario: &Scenario, rows: &[(Vec<u8>, Vec<u8>)], step
 
 /// Returns the lease IDs in a row of lease end records.
 fn decode_ended_leases(row: &[u8]) -> Vec<LeaseId> {
-    let ends: Vec<(LeaseId, (u64, LossReason))> = codec::decode(row).expect("a row of ends, as the machine writes it");
+    let ends: Vec<(LeaseId, (u64, LossReason))> = codec::decode(row).expect("a valid row of ended leases");
     let mut leases: Vec<LeaseId> = ends.into_iter().map(|(lease, _)| lease).collect();
     leases.sort_unstable();
     leases
@@ -63,7 +63,7 @@ fn cap_renewal_count(row: &[u8]) -> Vec<u8> {
     /// Namespace, TTL, deadline, renewal state, force-release count and session.
     type LeaseRow = (String, u64, u64, u32, u32, Option<(String, String, u64, u64)>);
     const RENEWED_ONCE: u32 = 2;
-    let mut lease: LeaseRow = codec::decode(row).expect("a lease, as the machine writes it");
+    let mut lease: LeaseRow = codec::decode(row).expect("a valid lease row");
     lease.3 = lease.3.min(RENEWED_ONCE);
     codec::encode(&lease)
 }
@@ -172,6 +172,6 @@ mod tests {
 
         let renew = RenewLease { lease: session_id(0), ttl_ms: None, exact: None };
         apply_operation(&run, &mut twice, 2, Operation::Renew(Renew { leases: vec![renew], all_or_nothing: false }));
-        assert_ne!(fingerprint_of(&mut twice), first, "the session ends with the world, and not before it");
+        assert_ne!(fingerprint_of(&mut twice), first, "a renewal should change the fingerprint");
     }
 }

@@ -98,7 +98,7 @@ pub(super) fn apply(machine: &mut StateMachine, at: LogTime, commands: Vec<Comma
 
 impl MachineState {
     pub(super) fn to_machine(&self, scenario: &Scenario) -> StateMachine {
-        let machine = StateMachine::from_rows(self.rows.iter().cloned()).expect("its own rows make a machine");
+        let machine = StateMachine::from_rows(self.rows.iter().cloned()).expect("the machine's own rows are valid");
         machine.with_bounds(scenario.bounds)
     }
 

@@ -69,7 +69,7 @@ pub(super) fn read_view(scenario: &Scenario, machine: &StateMachine) -> MachineV
     let mut machine_view = MachineView::default();
     for (lock, name) in machine_view.locks.iter_mut().zip(LOCK_NAMES) {
         let Some(lock_view) = machine.lock(NAMESPACE, name) else { continue };
-        assert_eq!(lock_view.waiter_count, lock_view.waiters.len(), "small queues are seen whole");
+        assert_eq!(lock_view.waiter_count, lock_view.waiters.len(), "small queues are listed in full");
         let to_holder =
             |h: &HolderView| Holder { token: h.token.0, lease: h.lease.0, mode: h.mode, actor: h.actor.clone() };
         let to_waiter = |w: &WaiterView| Waiter {

@@ -42,12 +42,12 @@ const SLOW_SCENARIOS: [&str; 9] = [
 fn small_scenarios_satisfy_all_invariants() {
     let (slow, quick): (Vec<Scenario>, _) =
         scenarios::all(ScenarioSize::Small).into_iter().partition(|scenario| SLOW_SCENARIOS.contains(&scenario.name));
-    assert_eq!(slow.len(), SLOW_SCENARIOS.len(), "a world has another name now");
+    assert_eq!(slow.len(), SLOW_SCENARIOS.len(), "a slow scenario was renamed");
     assert_scenarios_pass(quick);
 }
 
 #[test]
-#[ignore = "takes long and some gigabytes: cargo run --release -p leasehold-model-check --bin model-check"]
+#[ignore = "slow, needs several GB: cargo run --release -p leasehold-model-check --bin model-check"]
 fn large_scenarios_satisfy_all_invariants() {
     assert_scenarios_pass(scenarios::all(ScenarioSize::Large));
 }

@@ -202,7 +202,7 @@ impl Model {
             ClientIdentity::Anonymous | ClientIdentity::Secret => return Ok(()),
             ClientIdentity::Principal(principal_id) => principal_id,
         };
-        let entry = self.access.find_by_id(principal_id).expect("it was found by its token");
+        let entry = self.access.find_by_id(principal_id).expect("the principal was found by token");
         let has_role =
             entry.role == Role::Admin || needed != Role::Admin && entry.role == Role::Use || needed == Role::Read;
         if has_role && any_pattern_matches(&entry.namespaces, namespace) {
@@ -234,7 +234,7 @@ impl Model {
         if let Some(token) = self.tokens_of(request).first() {
             return self.check_required_permission(&Permission::RenewOrRelease(self.tables.grants[token].lease));
         }
-        let entry = self.access.find_by_id(principal_id).expect("it was found by its token");
+        let entry = self.access.find_by_id(principal_id).expect("the principal was found by token");
         self.check_role(self.identity, Role::Use, &entry.namespaces[0])
     }
 
@@ -371,7 +371,7 @@ impl Model {
             let entry = AccessEntry { configured: true, ..self.new_entry(name, token, Role::Use, namespaces) };
             return validate_entry(name, namespaces).or_else(|| self.register_principal(entry));
         };
-        let entry = self.access.find_by_name_mut(&existing_name).expect("it is known");
+        let entry = self.access.find_by_name_mut(&existing_name).expect("the principal exists");
         let missing: Vec<&String> =
             namespaces.iter().filter(|namespace| !entry.namespaces.contains(namespace)).collect();
         if missing.is_empty() || !entry.tokens.contains(&token) || !entry.configured {
@@ -386,7 +386,7 @@ impl Model {
         let missing: Vec<String> = missing.into_iter().cloned().collect();
         let rejection = self.check_access_capacity(0, &missing);
         if rejection.is_none() {
-            self.access.find_by_name_mut(&existing_name).expect("it is known").namespaces.extend(missing);
+            self.access.find_by_name_mut(&existing_name).expect("the principal exists").namespaces.extend(missing);
         }
         rejection
     }

@@ -156,7 +156,7 @@ impl Model {
             self.grant_claim(&claim, None, self.acquiring_identity());
             return Outcome::Granted(self.grant_outcome(id));
         }
-        let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try does not wait") };
+        let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try-lock never waits") };
         let deadline = self.now + wait_ms;
         let waiter = Waiter { claim, queued_at: self.now, deadline, acquired_by: self.acquiring_identity() };
         let waiter_id = self.tables.add_waiter(waiter, is_upgrade);

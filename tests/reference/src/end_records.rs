@@ -31,7 +31,7 @@ impl Losses {
         self.by_sequence.insert(self.last_sequence, lock.clone());
         self.by_lock.insert(lock.clone(), (self.last_sequence, loss));
         while self.by_lock.len() > max {
-            let oldest = self.by_sequence.values().next().expect("a loss has an age").clone();
+            let oldest = self.by_sequence.values().next().expect("every loss is indexed").clone();
             self.remove(&oldest);
         }
     }
@@ -68,7 +68,7 @@ impl LeaseEnds {
         }
         self.by_sequence.insert(self.last_sequence, lease);
         while self.by_lease.len() > max {
-            let (_, oldest) = self.by_sequence.pop_first().expect("an end has an age");
+            let (_, oldest) = self.by_sequence.pop_first().expect("every record is indexed");
             self.by_lease.remove(&oldest);
         }
     }

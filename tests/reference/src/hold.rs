@@ -82,11 +82,12 @@ impl Model {
             self.end_wait(waiter_id, LossReason::Cancelled, false);
             self.grant_freed_locks();
             let held = self.deny_try_lock(&newest);
-            self.tables.requests.get_mut(&acquire.request).expect("it was recorded").body.clone_from(&record.body);
+            self.tables.requests.get_mut(&acquire.request).expect("the request exists").body.clone_from(&record.body);
             return held;
         }
         if is_latest_send {
-            self.tables.waiters.get_mut(&waiter_id).expect("it waits").claim.grant_lease = GrantLease::Hold { ttl_ms };
+            self.tables.waiters.get_mut(&waiter_id).expect("the waiter exists").claim.grant_lease =
+                GrantLease::Hold { ttl_ms };
         }
         self.tables.set_request(acquire.request, RequestRecord { attempt: newest.attempt, ..record.clone() });
         self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);

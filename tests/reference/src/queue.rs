@@ -96,7 +96,7 @@ impl Model {
                     self.end_wait(waiter_id, LossReason::Cancelled, false);
                     break;
                 }
-                let waiter = self.tables.remove_waiter(waiter_id).expect("it waits");
+                let waiter = self.tables.remove_waiter(waiter_id).expect("the waiter exists");
                 self.consume_side_effect_budget(waiter.claim.locks.len());
                 self.grant_claim(&waiter.claim, Some(waiter.deadline), waiter.acquired_by);
                 // A granted waiter already counted as a holder, so granting it frees nothing.
@@ -112,7 +112,7 @@ impl Model {
         if self.is_grantable(&claim, Some(waiter_id)) {
             let longest = claim.lock_keys().map(|key| self.tables.queue_length(&key)).max();
             let first = claim.lock_keys().find(|key| Some(self.tables.queue_length(key)) == longest);
-            self.tables.start_or_extend_delay(&first.expect("a request names a lock"), 0);
+            self.tables.start_or_extend_delay(&first.expect("a request has a lock"), 0);
         }
     }
 

@@ -144,7 +144,7 @@ impl Claim {
     }
 
     pub(crate) fn mode_for(&self, name: &str) -> Mode {
-        self.locks.iter().find(|lock| lock.name == name).expect("the request names the lock").mode
+        self.locks.iter().find(|lock| lock.name == name).expect("the lock is in the request").mode
     }
 
     pub(crate) fn lock_delay_count(&self) -> usize {

@@ -51,7 +51,7 @@ impl Tables {
 
     pub(crate) fn remove_lease(&mut self, id: LeaseId) -> Option<Lease> {
         let lease = self.leases.remove(&id)?;
-        assert!(lease.grants.is_empty() && lease.waiters.is_empty(), "lease {id} ends after what hangs on it");
+        assert!(lease.grants.is_empty() && lease.waiters.is_empty(), "lease {id} still has grants or waiters");
         self.deadlines.remove(&(lease.deadline, ExpiryItem::Lease(id)));
         self.decrement_lease_count(&lease.namespace);
         Some(lease)
@@ -74,15 +74,15 @@ impl Tables {
 
     pub(crate) fn add_grant(&mut self, token: u64, grant: Grant) {
         self.locks.entry(grant.lock.clone()).or_default().holders.insert(token);
-        self.leases.get_mut(&grant.lease).expect("a grant hangs on a lease").grants.insert(token);
+        self.leases.get_mut(&grant.lease).expect("the grant's lease exists").grants.insert(token);
         self.potential_lock_delays += usize::from(grant.lock_delay_ms > 0);
         self.grants.insert(token, grant);
     }
 
     pub(crate) fn remove_grant(&mut self, token: u64) -> Option<Grant> {
         let grant = self.grants.remove(&token)?;
-        self.locks.get_mut(&grant.lock).expect("a held lock is there").holders.remove(&token);
-        self.leases.get_mut(&grant.lease).expect("a grant hangs on a lease").grants.remove(&token);
+        self.locks.get_mut(&grant.lock).expect("a held lock exists").holders.remove(&token);
+        self.leases.get_mut(&grant.lease).expect("the grant's lease exists").grants.remove(&token);
         self.potential_lock_delays -= usize::from(grant.lock_delay_ms > 0);
         self.clean_up_lock(&grant.lock);
         self.freed_locks.insert(grant.lock.clone());
@@ -130,7 +130,7 @@ impl Tables {
         }
         match waiter.claim.lease() {
             Some(lease) => {
-                self.leases.get_mut(&lease).expect("it waits under a lease").waiters.insert(waiter_id);
+                self.leases.get_mut(&lease).expect("the waiter's lease exists").waiters.insert(waiter_id);
             }
             None => *self.lease_count_in.entry(waiter.claim.namespace.clone()).or_default() += 1,
         }
@@ -143,13 +143,13 @@ impl Tables {
     pub(crate) fn remove_waiter(&mut self, waiter_id: u64) -> Option<Waiter> {
         let waiter = self.waiters.remove(&waiter_id)?;
         for key in waiter.claim.lock_keys() {
-            self.locks.get_mut(&key).expect("an awaited lock is there").queue.retain(|other| *other != waiter_id);
+            self.locks.get_mut(&key).expect("a contended lock exists").queue.retain(|other| *other != waiter_id);
             self.clean_up_lock(&key);
             self.freed_locks.insert(key);
         }
         match waiter.claim.lease() {
             Some(lease) => {
-                self.leases.get_mut(&lease).expect("it waits under a lease").waiters.remove(&waiter_id);
+                self.leases.get_mut(&lease).expect("the waiter's lease exists").waiters.remove(&waiter_id);
             }
             None => self.decrement_lease_count(&waiter.claim.namespace),
         }
@@ -159,7 +159,7 @@ impl Tables {
     }
 
     pub(crate) fn set_waiter_deadline(&mut self, waiter_id: u64, deadline: u64) {
-        let waiter = self.waiters.get_mut(&waiter_id).expect("it waits");
+        let waiter = self.waiters.get_mut(&waiter_id).expect("the waiter exists");
         self.deadlines.remove(&(waiter.deadline, ExpiryItem::Wait(waiter_id)));
         waiter.deadline = deadline;
         self.deadlines.insert((deadline, ExpiryItem::Wait(waiter_id)));

@@ -57,7 +57,7 @@ impl Model {
             self.tables.start_or_extend_delay(&grant.lock, self.now + grant.lock_delay_ms);
         }
         if reason == LossReason::Forced {
-            self.tables.leases.get_mut(&grant.lease).expect("a grant hangs on a lease").forced_releases += 1;
+            self.tables.leases.get_mut(&grant.lease).expect("the grant's lease exists").forced_releases += 1;
         }
         self.end_request_if_last_grant(&grant, reason);
         self.end_pending_upgrade(token, grant.lease, reason);

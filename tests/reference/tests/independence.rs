@@ -28,5 +28,5 @@ fn model_does_not_use_state_machine_logic() {
             }
         }
     }
-    assert!(lines > 1_000, "{lines} lines are not the whole model");
+    assert!(lines > 1_000, "only {lines} lines of the model found");
 }

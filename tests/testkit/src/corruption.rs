@@ -139,7 +139,7 @@ mod tests {
                 let once = damaged();
                 assert_eq!(once, damaged(), "{corruption:?} with seed {seed}");
                 let intact_bytes = once.iter().zip(&content).take_while(|(a, b)| a == b).count();
-                assert!(intact_bytes < 3 * PAGE_BYTES, "{corruption:?} with seed {seed} changed nothing that counts");
+                assert!(intact_bytes < 3 * PAGE_BYTES, "{corruption:?} with seed {seed} left the data intact");
             }
         }
     }

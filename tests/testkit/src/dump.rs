@@ -192,7 +192,7 @@ mod tests {
         let entry = &log.entries[0];
         assert_eq!((entry.index, entry.now, entry.kind), (7, 50, DumpEntryKind::Normal));
         assert!(entry.is_stamped_by_its_leader());
-        let Operation::Acquire(acquire) = &entry.commands[0].operation else { panic!("an acquire") };
+        let Operation::Acquire(acquire) = &entry.commands[0].operation else { panic!("expected an acquire") };
         assert_eq!(acquire.lease, LeaseRequest::Session { session: LeaseId(u128::MAX) });
         assert_eq!(acquire.locks[2].mode, Mode::Permits { permits: 2, limit: 3 });
         let released = ReleaseOutcome { released: false, reason: Some(LossReason::Forced), still_held: false };

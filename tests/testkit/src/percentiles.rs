@@ -51,6 +51,6 @@ mod tests {
             ),
             (1.0, 51.0, 100.0, 101.0)
         );
-        assert!(Percentiles::default().percentile_ms(50).is_nan(), "of nothing");
+        assert!(Percentiles::default().percentile_ms(50).is_nan(), "no samples");
     }
 }

@@ -1,5 +1,5 @@
 //! Tests the client processes of chaos runs, in particular the histories that they leave when killed.
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -39,7 +39,7 @@ impl TestClientProcess {
 
     /// Reads stdout until a line satisfies `predicate`.
     fn wait_for_line(&mut self, predicate: impl Fn(&str) -> bool) -> Result<()> {
-        let stdout = self.0.stdout.as_mut().context("its output is piped")?;
+        let stdout = self.0.stdout.as_mut().context("stdout is piped")?;
         for line in BufReader::new(stdout).lines() {
             if predicate(&line?) {
                 return Ok(());
@@ -49,7 +49,7 @@ impl TestClientProcess {
     }
 
     fn send_line(&mut self, line: &str) -> Result<()> {
-        Ok(writeln!(self.0.stdin.as_mut().context("its input is piped")?, "{line}")?)
+        Ok(writeln!(self.0.stdin.as_mut().context("stdin is piped")?, "{line}")?)
     }
 
     /// Kills the process while a request is in flight. All workers can be idle at the same time, so the process is
@@ -59,8 +59,8 @@ impl TestClientProcess {
         loop {
             kill_process(pid, Signal::STOP)?;
             // Returns once all threads have stopped.
-            let (_, status) = waitpid(Some(pid), WaitOptions::UNTRACED)?.context("it was waited for")?;
-            ensure!(status.stopped(), "it ended by itself: {status:?}");
+            let (_, status) = waitpid(Some(pid), WaitOptions::UNTRACED)?.context("no wait status")?;
+            ensure!(status.stopped(), "exited unexpectedly: {status:?}");
             if has_request_in_flight(&Journal::read(journal)?) {
                 break;
             }
@@ -97,9 +97,9 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     second.wait_for_line(|line| line == "phase renewing")?;
     second.send_line("stop")?;
     second.wait_for_line(|line| line == "done")?;
-    ensure!(second.0.wait()?.success(), "an orderly end");
+    ensure!(second.0.wait()?.success(), "unclean exit");
     let (mut records, more) = (Journal::read(&killed)?, Journal::read(&graceful)?);
-    ensure!(has_request_in_flight(&records), "a call under way when its process was killed is unknown");
+    ensure!(has_request_in_flight(&records), "the killed process should leave a request in flight");
     records.extend(more);
     cluster.wait_until_all_applied().await?;
     let node_logs = cluster.stop_and_dump(None)?;
@@ -107,7 +107,7 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
         check(&CheckerInput { history: History { records, faults: Vec::new() }, node_logs, ..CheckerInput::default() });
     ensure!(report.is_clean(), "{report}");
     for invariant in [Invariant::C1, Invariant::C3, Invariant::C4, Invariant::C6] {
-        ensure!(report.checked(invariant) > 0, "{invariant} had nothing to show");
+        ensure!(report.checked(invariant) > 0, "{invariant} was never checked");
     }
     // Both processes shared the guarded resources, so no update may be lost.
     let resources = resource::replay_log(&resource::log_path(dir.path()))?;

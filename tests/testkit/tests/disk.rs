@@ -51,7 +51,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         .filter(|entry| entry.file_type().unwrap().is_file())
         .map(|entry| File::open(entry.path()).unwrap())
         .collect();
-    assert!(open.len() > 1, "what fills it, and what was written");
+    assert!(open.len() > 1, "expected the filler and the written file");
     disk.remove_filler().unwrap();
     fs::write(disk.path().join("more"), vec![1; 1 << 20]).unwrap();
     disk.fill(4 << 20).unwrap();
@@ -81,7 +81,7 @@ fn cleanup_removes_only_disks_of_dead_processes() {
     assert!(dead.join("mount/lost+found").exists());
 
     remove_leftover_disks().unwrap();
-    assert!(!dead.exists(), "it is unmounted and removed");
+    assert!(!dead.exists(), "the stale disk is removed");
     assert_eq!(fs::read(live.path().join("file")).unwrap(), b"here");
     let path = live.path();
     drop(live);

@@ -10,10 +10,10 @@ const PATCHES_MIN: usize = 25;
 #[test]
 fn every_seeded_bug_applies_to_current_sources() {
     let patches = load_patches().unwrap();
-    assert!(patches.len() >= PATCHES_MIN, "{} planted bugs", patches.len());
+    assert!(patches.len() >= PATCHES_MIN, "only {} seeded bugs", patches.len());
     let errors: Vec<String> =
         patches.iter().filter_map(|patch| Some(format!("{:#}", patch.apply(&workspace_root()).err()?))).collect();
-    assert!(errors.is_empty(), "make these patches anew:\n{}", errors.join("\n"));
+    assert!(errors.is_empty(), "regenerate these patches:\n{}", errors.join("\n"));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn every_seeded_bug_cites_an_existing_rule() {
     let rules_text = std::fs::read_to_string(workspace_root().join("crates/state-machine/RULES.md")).unwrap();
     for patch in load_patches().unwrap() {
         let rules = cited_rules(&patch.rule);
-        assert!(!rules.is_empty(), "{}: its head cites no rule of RULES.md", patch.name);
+        assert!(!rules.is_empty(), "{}: the header cites no rule in RULES.md", patch.name);
         for rule in rules {
             assert!(rules_text.contains(&format!("- **{rule}.** ")), "{}: RULES.md has no rule {rule}", patch.name);
         }
@@ -64,5 +64,5 @@ fn every_checked_sim_fault_reveals_a_seeded_bug() {
     // Disk pauses exist to show that leadership stays stable. A test in `sim.rs` verifies that, not the checker.
     let checked = SimFault::ALL.into_iter().filter(|fault| *fault != SimFault::DiskPause);
     let missing: Vec<SimFault> = checked.filter(|fault| !covered.contains(fault)).collect();
-    assert!(missing.is_empty(), "no planted bug is there for {missing:?}");
+    assert!(missing.is_empty(), "no seeded bug covers {missing:?}");
 }

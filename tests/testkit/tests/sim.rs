@@ -28,9 +28,9 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
     assert!(summary["grants"].as_u64().unwrap() > 100, "{summary}");
     assert!(summary["hits"].as_array().unwrap().len() > 5, "{summary}");
     let changes = summary["member_changes"].as_object().unwrap();
-    assert!(changes.len() >= 4, "nodes join again, join, leave and lead: {summary}");
+    assert!(changes.len() >= 4, "too few kinds of membership change: {summary}");
     let changes = summary["caller_changes"].as_object().unwrap();
-    assert!(changes.len() >= 4, "clients are let in, revoked, get other tokens, and need them: {summary}");
+    assert!(changes.len() >= 4, "too few kinds of access change: {summary}");
 }
 
 /// Takes longer than 5 s: runs full simulations until one fails.
@@ -60,7 +60,7 @@ fn disk_pause_does_not_change_leader() {
     let args = ["--seeds", "4", "--seed", "1", "--once", "--fixed-members", "--only", "disk-pause"];
     let (output, summary) = run_sim(&args).unwrap();
     assert!(output.status.success(), "{}", problems(&summary));
-    assert_eq!(summary["hits"].as_array().unwrap().len(), 2, "leaders and followers were hit: {summary}");
+    assert_eq!(summary["hits"].as_array().unwrap().len(), 2, "faults should hit leaders and followers: {summary}");
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 

@@ -105,7 +105,7 @@ fn component_yaml(cluster: &Cluster) -> Result<String> {
     let component = code_blocks(&page).into_iter().find(|block| block.language == "yaml").context("a component")?;
     let addresses: Vec<String> = cluster.ids().into_iter().map(|id| cluster.node(id).redis_address()).collect();
     let documented = "10.0.0.1:7403,10.0.0.2:7403,10.0.0.3:7403";
-    ensure!(component.text.contains(documented), "the page does not name {documented}");
+    ensure!(component.text.contains(documented), "the page does not mention {documented}");
     Ok(component.text.replace(documented, &addresses.join(",")))
 }
 
@@ -148,7 +148,7 @@ async fn sdk_reports_unhealthy_and_acquires_nothing_without_leader() -> Result<(
     let _permit = acquire_cluster_permit().await;
     let mut cluster = Cluster::start(cluster_options()).await?;
     let leader = cluster.wait_for_leader().await?;
-    let other = cluster.ids().into_iter().find(|id| *id != leader).context("three nodes")?;
+    let other = cluster.ids().into_iter().find(|id| *id != leader).context("no follower")?;
     cluster.node_mut(leader).kill()?;
     cluster.node_mut(other).kill()?;
     let program = start_program("contend", &python, "contend.py", &cluster)?;
@@ -260,10 +260,7 @@ async fn abandoned_acquire_that_commits_late_leaves_no_lock() -> Result<()> {
             granted =
                 granted || commit_abandoned_acquire(&mut cluster, behavior, &format!("{behavior:?}-{number}")).await?;
         }
-        ensure!(
-            granted,
-            "{behavior:?}: no acquire was granted late in {LATE_COMMIT_ATTEMPTS} tries, so nothing was shown"
-        );
+        ensure!(granted, "{behavior:?}: inconclusive, no acquire was granted late in {LATE_COMMIT_ATTEMPTS} attempts");
     }
     Ok(())
 }

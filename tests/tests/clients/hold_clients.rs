@@ -99,7 +99,7 @@ async fn wait_until_all_use_websocket(cluster: &Cluster, programs: &mut [Program
         }
         ensure!(
             started_at.elapsed() < WORKLOAD_TIMEOUT,
-            "{plain} holds came as plain requests, and {websocket} on the WebSocket"
+            "{plain} holds used plain requests, {websocket} used the WebSocket"
         );
     }
 }

@@ -153,7 +153,7 @@ async fn run_behavior_suite(library: Option<Library>) -> Result<()> {
     let output =
         library.start(&library.behavior_args, &addresses, Some(&cluster))?.finish(BEHAVIOR_SUITE_TIMEOUT).await?;
     for address in addresses {
-        ensure!(output.iter().any(|line| line.contains(&address)), "nothing was shown on {address}: {output:#?}");
+        ensure!(output.iter().any(|line| line.contains(&address)), "no output for {address}: {output:#?}");
     }
     Ok(())
 }
@@ -212,7 +212,7 @@ async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     let addresses = redis_addresses(&cluster);
     let start = |library: &Library| library.start(&library.policy_args(), &addresses, Some(&cluster));
     for program in libraries.iter().map(start).collect::<Result<Vec<Program>>>()? {
-        ensure!(!program.finish(BEHAVIOR_SUITE_TIMEOUT).await?.is_empty(), "a program has shown nothing");
+        ensure!(!program.finish(BEHAVIOR_SUITE_TIMEOUT).await?.is_empty(), "a program printed nothing");
     }
     Ok(())
 }
@@ -334,7 +334,7 @@ async fn sentinel_master(cluster: &Cluster) -> Result<u64> {
     ids.into_iter().find(|id| reply.ends_with(&port(id))).with_context(|| format!("{reply:?} is no node"))
 }
 
-#[expect(clippy::print_stderr, reason = "what was shown belongs to the output")]
+#[expect(clippy::print_stderr, reason = "prints the results")]
 fn print_hold_summary(holds: &[Hold]) {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for hold in holds {

@@ -49,7 +49,7 @@ impl ServerPair {
                 let mut connection = RespConnection::connect(address).await?;
                 if number % 2 == 1 {
                     let hello = connection.call(&["HELLO", "3"]).await?;
-                    ensure!(hello.starts_with(b"%"), "HELLO 3 is answered by a map");
+                    ensure!(hello.starts_with(b"%"), "HELLO 3 should return a map");
                 }
                 connections.push(connection);
             }
@@ -82,7 +82,7 @@ impl ServerPair {
                 let args = ["SET", key, "w1", "NX", "PX", SHORT_TTL_MS];
                 let redis = self.redis[*connection].call(&args).await?;
                 let node = self.node[*connection].call(&args).await?;
-                ensure!(redis == b"+OK\r\n" && node == redis, "{args:?} is answered by {}", format_reply(&node));
+                ensure!(redis == b"+OK\r\n" && node == redis, "{args:?} returned {}", format_reply(&node));
                 for server in [&mut self.redis[*connection], &mut self.node[*connection]] {
                     let server = tokio::sync::Mutex::new(server);
                     let is_expired = || async {
@@ -141,7 +141,7 @@ impl ServerPair {
             for server in [&mut self.redis[0], &mut self.node[0]] {
                 server.call(&["DEL", key]).await?;
                 let exists = server.call(&["EXISTS", key]).await?;
-                ensure!(exists == b":0\r\n", "{key} is there after DEL: {}", format_reply(&exists));
+                ensure!(exists == b":0\r\n", "{key} exists after DEL: {}", format_reply(&exists));
             }
         }
         Ok(())
@@ -212,13 +212,13 @@ async fn load_script_shas(redis: &str) -> Result<Vec<String>> {
     let mut shas = Vec::new();
     for script in SCRIPTS {
         let sha = connection.call(&["SCRIPT", "LOAD", script.body]).await?;
-        let sha = String::from_utf8(sha)?.lines().nth(1).context("SCRIPT LOAD names the script")?.to_owned();
+        let sha = String::from_utf8(sha)?.lines().nth(1).context("SCRIPT LOAD returned no SHA")?.to_owned();
         shas.push(sha);
     }
     Ok(shas)
 }
 
-#[expect(clippy::print_stderr, reason = "what was compared belongs to the output")]
+#[expect(clippy::print_stderr, reason = "prints the comparison summary")]
 async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = u64>) -> Result<()> {
     let Some(server) = tools::redis_server()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
@@ -231,7 +231,7 @@ async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = 
         compare_sequences(test, &redis.address(), &addresses, seeds).await?;
     eprintln!("{compared} commands compared; meant to differ: {differences:?}");
     let differing: u64 = differences.values().sum();
-    ensure!(differing * 10 < compared, "{differing} of {compared} answers differ, even if each is meant to");
+    ensure!(differing * 10 < compared, "too many intended differences: {differing} of {compared} replies");
     Ok(())
 }
 
@@ -302,7 +302,7 @@ async fn valid_and_malformed_frames_are_handled_like_redis() -> Result<()> {
             .with_context(|| format!("{bytes:?}"))?;
         ensure!(
             response == expected,
-            "{bytes:?}: Redis says {}, the node says {}",
+            "{bytes:?}: Redis returned {}, the node {}",
             format_reply(&expected),
             format_reply(&response)
         );
@@ -315,7 +315,7 @@ async fn valid_and_malformed_frames_are_handled_like_redis() -> Result<()> {
         let extends_redis_error = response.starts_with(expected.trim_ascii_end()) && expected.starts_with(b"-ERR");
         ensure!(
             extends_redis_error,
-            "{bytes:?}: Redis says {}, the node says {}",
+            "{bytes:?}: Redis returned {}, the node {}",
             format_reply(&expected),
             format_reply(&response)
         );
@@ -332,6 +332,6 @@ async fn send_and_read_to_end(address: &str, bytes: &str) -> Result<Vec<u8>> {
     let _ = stream.shutdown().await;
     let mut response = Vec::new();
     let read = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut response)).await;
-    read.context("the connection stays open")?.context("the connection was reset")?;
+    read.context("the connection stayed open")?.context("the connection was reset")?;
     Ok(response)
 }

@@ -67,7 +67,7 @@ impl TlsFixture {
         command.env("LEASEHOLD_SITES", self.origin_ports.map(|port| port.to_string()).join(","));
         command.env("LEASEHOLD_PROFILE", self.dir.path().join("browser"));
         command.envs(variables.iter().map(|(name, value)| (name, value)));
-        Program::start(arguments.first().context("a program has a name")?, command).map(Some)
+        Program::start(arguments.first().context("missing program name")?, command).map(Some)
     }
 }
 

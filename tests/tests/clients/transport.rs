@@ -16,6 +16,6 @@ async fn all_clients_pass_transport_suite() -> Result<()> {
     suite.args(["--rust-driver", env!("CARGO_BIN_EXE_transport-driver")]).env("LEASEHOLD_BIN", leasehold_binary()?);
     // The output is not captured, so that skipped languages are visible in a passing run.
     let status = suite.status().await?;
-    ensure!(status.success(), "the transport suite failed ({status}): its output above names the scenarios");
+    ensure!(status.success(), "the transport suite failed ({status}): see the scenarios above");
     Ok(())
 }

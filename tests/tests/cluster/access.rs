@@ -51,14 +51,14 @@ async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("secret");
     std::fs::write(&file, secret[0].line())?;
-    let file = file.to_str().context("a path of letters")?;
+    let file = file.to_str().context("non-UTF-8 path")?;
     let mut cluster = Cluster::prepare(&ClusterOptions::default())?;
     for id in cluster.ids() {
         cluster.node_mut(id).set_extra_args(&["--secret-file", file, "--plaintext", "taken"]);
         cluster.node_mut(id).start()?;
     }
     let leader = cluster.wait_for_leader().await?;
-    let follower = cluster.ids().into_iter().find(|id| *id != leader).context("there are three")?;
+    let follower = cluster.ids().into_iter().find(|id| *id != leader).context("no follower")?;
     let at = |id| Endpoint::from_shared(format!("http://{}", cluster.node(id).client_address()));
     let (to_leader, to_follower) = (at(leader)?, at(follower)?);
     let channel =
@@ -68,16 +68,18 @@ async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     change(grant_access(TOKEN)).await?;
 
     let mut locks = LockServiceClient::new(to_follower.connect().await?);
-    locks.acquire(acquire_request_with_token("before")).await.context("the caller may take locks")?;
+    locks.acquire(acquire_request_with_token("before")).await.context("the acquire should be allowed")?;
     cluster.node_mut(follower).pause()?;
     let delayed_acquire = tokio::spawn(async move { locks.acquire(acquire_request_with_token("after")).await });
     change(Change::Revoke(v1::RevokeAccess { name: "worker".to_owned() })).await?;
     cluster.node_mut(follower).resume();
-    let rejection =
-        tokio::time::timeout(CLUSTER_TIMEOUT, delayed_acquire).await??.err().context("the caller was revoked")?;
+    let rejection = tokio::time::timeout(CLUSTER_TIMEOUT, delayed_acquire)
+        .await??
+        .err()
+        .context("a revoked principal must fail")?;
     ensure!(rejection.code() == Code::Unauthenticated, "{rejection:?}");
     let get = v1::GetRequest { name: "after".to_owned(), ..Default::default() };
-    let lock = LockServiceClient::new(channel).get(get).await?.into_inner().lock.context("an answer has a lock")?;
+    let lock = LockServiceClient::new(channel).get(get).await?.into_inner().lock.context("no lock in response")?;
     ensure!(lock.holders.is_empty(), "{lock:?}");
     Ok(())
 }
@@ -107,7 +109,7 @@ async fn ensure_token_required(
         let client = Client::connect(at(anonymous)).await?;
         match client.lock(&name).own_lease().try_acquire().await {
             Err(leasehold_client::Error::Refused { reason, .. }) if reason == "TOKEN_NEEDED" => {}
-            other => bail!("{phase}: node {id} answers a client without a token {other:?}"),
+            other => bail!("{phase}: node {id} returned {other:?} to a client without a token"),
         }
         let client = Client::connect(at(authenticated)).await?;
         client.lock(&name).own_lease().try_acquire().await.with_context(|| format!("{phase}: through node {id}"))?;
@@ -146,7 +148,7 @@ async fn tokens_stay_required_across_failover_and_plaintext_restart() -> Result<
 
     // Restart the node with plaintext allowed. This must apply only to clients, not to peers, which can write to the
     // log.
-    let file = secret.to_str().context("a path of letters")?;
+    let file = secret.to_str().context("non-UTF-8 path")?;
     cluster.node_mut(leader).set_extra_args(&["--secret-file", file, "--plaintext", "taken"]);
     cluster.node_mut(leader).start()?;
     cluster.wait_until_all_applied().await?;
@@ -154,7 +156,7 @@ async fn tokens_stay_required_across_failover_and_plaintext_restart() -> Result<
     let response = plaintext_response(&node.peer_address()).await?;
     ensure!(response.contains("takes only TLS"), "{response:?}");
     let response = plaintext_response(&node.client_address()).await?;
-    ensure!(!response.contains("takes only TLS"), "clients may still come so: {response:?}");
+    ensure!(!response.contains("takes only TLS"), "clients should not need TLS: {response:?}");
     ensure!(node.log_text().contains("the peer port now accepts only TLS"), "{}", node.log_tail());
     let is_listed_in_status = || async {
         let advice = cluster_status(&operator).await.ok()?.advice;

@@ -55,7 +55,7 @@ async fn guards_enforce_shared_permit_and_multi_lock_modes() -> Result<()> {
     let several = [LockSpec::shared("shared"), LockSpec::exclusive("alone"), LockSpec::permits("pool", 1, 3)];
     let denied = anna.locks(several.clone()).try_acquire().await?;
     ensure!(matches!(&denied, TryAcquire::Held(held) if held.name == "pool"), "{denied:?}");
-    ensure!(anna.get("alone").await?.holders.is_empty(), "all or nothing");
+    ensure!(anna.get("alone").await?.holders.is_empty(), "partial grant");
     drop(third);
     let all = with_timeout("the permit comes free", anna.locks(several).acquire()).await??;
     ensure!(all.grants().len() == 3 && all.is_held(), "{all:?}");
@@ -77,27 +77,27 @@ async fn force_release_notifies_guard_with_reason() -> Result<()> {
     let with_own_lease = anna.locks(["d", "e"]).own_lease().ttl(Duration::from_secs(3)).acquire().await?;
     let still_held = anna.lock("f").acquire().await?;
 
-    ensure!(admin.force_release("a", lost.token(), "host is gone").await?.released, "it was held");
+    ensure!(admin.force_release("a", lost.token(), "host is gone").await?.released, "was not held");
     let loss = with_timeout("the guard hears of it", lost.lost()).await?;
     let expected = Loss::Ended { reason: Some(LossReason::Forced), note: "host is gone".to_owned() };
     ensure!(loss == expected, "{loss:?}");
-    ensure!(!lost.release().await?.released, "there was nothing left to release");
-    let TryAcquire::Held(held) = admin.lock("a").try_acquire().await? else { bail!("the lock-delay runs") };
+    ensure!(!lost.release().await?.released, "nothing should be left to release");
+    let TryAcquire::Held(held) = admin.lock("a").try_acquire().await? else { bail!("expected a lock-delay") };
     ensure!(held.holders.is_empty() && !held.delay_left.is_zero(), "{held:?}");
 
-    let token = several.token_of("c").context("c is held")?;
+    let token = several.token_of("c").context("no token for c")?;
     admin.force_release("c", token, "one of two").await?;
     with_timeout("the guard of several hears of it", several.lost()).await?;
     ensure!(several.lost_locks().iter().map(|(name, _)| name.as_str()).eq(["c"]), "{:?}", several.lost_locks());
-    let checked = admin.check_token("b", several.token_of("b").context("b is held")?).await?;
+    let checked = admin.check_token("b", several.token_of("b").context("no token for b")?).await?;
     ensure!(checked.current, "{checked:?}");
 
-    let token = with_own_lease.token_of("e").context("e is held")?;
+    let token = with_own_lease.token_of("e").context("no token for e")?;
     admin.force_release("e", token, "without a session").await?;
     let loss = with_timeout("so does one without a session", with_own_lease.lost()).await?;
     ensure!(matches!(&loss, Loss::Ended { note, .. } if note == "without a session"), "{loss:?}");
     ensure!(with_own_lease.lost_locks().len() == 1, "{:?}", with_own_lease.lost_locks());
-    ensure!(still_held.is_held(), "the session lives: {:?}", still_held.loss());
+    ensure!(still_held.is_held(), "the session was lost: {:?}", still_held.loss());
     Ok(())
 }
 
@@ -110,21 +110,30 @@ async fn upgrade_and_downgrade_keep_lock_held() -> Result<()> {
     let first = exclusive.token();
     let anna_guard = exclusive.downgrade().await.map_err(|failed| failed.error)?;
     ensure!(anna_guard.token() > first, "{anna_guard:?}");
-    ensure!(anna.get("a").await?.holders[0].value == b"v", "the value stays");
+    ensure!(anna.get("a").await?.holders[0].value == b"v", "the value changed");
     let ben_guard = ben.lock("a").shared().acquire().await?;
 
     // A denied or timed-out upgrade returns the shared guard.
-    let failed = anna_guard.try_upgrade().await.err().context("his is shared")?;
+    let failed = anna_guard.try_upgrade().await.err().context("another reader should block the upgrade")?;
     ensure!(matches!(failed.why, UpgradeFailure::Held(_)), "{failed:?}");
-    let failed = failed.guard.upgrade_timeout(Duration::from_millis(300)).await.err().context("his is shared")?;
+    let failed = failed
+        .guard
+        .upgrade_timeout(Duration::from_millis(300))
+        .await
+        .err()
+        .context("another reader should block the upgrade")?;
     ensure!(failed.why == UpgradeFailure::TimedOut && failed.guard.is_held(), "{failed:?}");
 
     // Dropping an attempt keeps the shared lock and leaves the queue.
     let mut upgrade = failed.guard.begin_upgrade();
-    ensure!(timeout(Duration::from_millis(300), upgrade.attempt(Wait::Forever)).await.is_err(), "his is shared");
-    let anna_guard = with_timeout("the attempt is over", upgrade.give_up()).await?.context("it was not upgraded")?;
+    ensure!(
+        timeout(Duration::from_millis(300), upgrade.attempt(Wait::Forever)).await.is_err(),
+        "another reader should block the upgrade"
+    );
+    let anna_guard =
+        with_timeout("the attempt is over", upgrade.give_up()).await?.context("the shared guard should remain")?;
     ensure!(anna_guard.is_held() && anna.get("a").await?.waiter_count == 0, "{anna_guard:?}");
-    ensure!(anna.check_token("a", anna_guard.token()).await?.current, "under the token that the guard says");
+    ensure!(anna.check_token("a", anna_guard.token()).await?.current, "the guard's token is not current");
 
     // Two upgraders deadlock, and the second one gets the error.
     let anna_guard = tokio::spawn(anna_guard.upgrade());
@@ -137,8 +146,8 @@ async fn upgrade_and_downgrade_keep_lock_held() -> Result<()> {
         .await??
         .map_err(|failed| Error::Server { message: format!("{failed:?}") })?;
     ensure!(anna_guard.token() > released_token && anna_guard.is_held(), "{anna_guard:?}");
-    ensure!(ben.lock("a").shared().try_acquire().await?.acquired().is_none(), "it is exclusive");
-    ensure!(anna_guard.release().await?.released, "under its present token");
+    ensure!(ben.lock("a").shared().try_acquire().await?.acquired().is_none(), "should be exclusive");
+    ensure!(anna_guard.release().await?.released, "release with the current token failed");
     Ok(())
 }
 
@@ -160,9 +169,9 @@ async fn dropped_wait_leaves_queue_and_releases_late_grant() -> Result<()> {
         }
         waiting.abort();
         releasing.await??;
-        ensure!(ben.settle(CLUSTER_TIMEOUT).await, "cancels and releases are answered");
+        ensure!(ben.settle(CLUSTER_TIMEOUT).await, "cancels or releases still pending");
         let _ = waiting.await;
-        ensure!(ben.settle(CLUSTER_TIMEOUT).await, "cancels and releases are answered");
+        ensure!(ben.settle(CLUSTER_TIMEOUT).await, "cancels or releases still pending");
         let lock = anna.get("a").await?;
         ensure!(lock.holders.is_empty() && lock.waiter_count == 0, "round {round}: {lock:?}");
     }
@@ -180,7 +189,7 @@ async fn actors_support_deadlock_detection_and_reentrancy() -> Result<()> {
     let waiting = tokio::spawn(anna.lock("b").actor(&anna_actor).acquire());
     wait_for_waiters(&ben, "b", 1).await?;
     let closing = ben.lock("a").actor(&ben_actor).acquire().await;
-    let Err(Error::Deadlock(deadlock)) = closing else { bail!("the cycle is closed: {closing:?}") };
+    let Err(Error::Deadlock(deadlock)) = closing else { bail!("expected a deadlock: {closing:?}") };
     let steps: Vec<_> = deadlock.cycle.iter().map(|step| (step.actor.as_str(), step.name.as_str())).collect();
     ensure!(steps == [("his task", "a"), ("her task", "b")], "{deadlock}");
     b.release().await?;
@@ -193,9 +202,9 @@ async fn actors_support_deadlock_detection_and_reentrancy() -> Result<()> {
     let still_held = ben.lock("c").acquire().await?;
     for _ in 0..10 {
         let dropped = timeout(Duration::from_millis(20), anna.lock("c").actor(&anna_actor).acquire()).await;
-        ensure!(dropped.is_err(), "it is held: {dropped:?}");
+        ensure!(dropped.is_err(), "should be busy: {dropped:?}");
         let again = anna.lock("c").actor(&anna_actor).acquire_timeout(Duration::from_millis(20)).await?;
-        ensure!(again.is_none(), "it is held: {again:?}");
+        ensure!(again.is_none(), "should be busy: {again:?}");
     }
     still_held.release().await?;
 
@@ -205,11 +214,11 @@ async fn actors_support_deadlock_detection_and_reentrancy() -> Result<()> {
     let inner = with_timeout("again", lock.acquire(&anna_actor)).await??;
     ensure!(inner.token() == outer.token() && inner.depth() == 2, "{inner:?}");
     let other = anna.new_actor();
-    ensure!(lock.try_acquire(&other).await?.acquired().is_none(), "another task");
-    ensure!(outer.release().await?.is_none(), "held still");
-    ensure!(lock.acquire_timeout(&other, Duration::from_millis(200)).await?.is_none(), "held still");
-    ensure!(inner.release().await?.is_some_and(|released| released.released), "the last one");
-    ensure!(lock.acquire_timeout(&other, CLUSTER_TIMEOUT).await?.is_some(), "free now");
+    ensure!(lock.try_acquire(&other).await?.acquired().is_none(), "another task acquired it");
+    ensure!(outer.release().await?.is_none(), "should still be held");
+    ensure!(lock.acquire_timeout(&other, Duration::from_millis(200)).await?.is_none(), "should still be held");
+    ensure!(inner.release().await?.is_some_and(|released| released.released), "the last guard should release");
+    ensure!(lock.acquire_timeout(&other, CLUSTER_TIMEOUT).await?.is_some(), "should be free");
     Ok(())
 }
 
@@ -220,15 +229,17 @@ async fn client_election_survives_raft_leader_kill() -> Result<()> {
     let (anna, ben) = (connect_as(&cluster, "anna").await?, connect_as(&cluster, "ben").await?);
     let observer = connect_as(&cluster, "observer").await?;
     let election = observer.election("office");
-    ensure!(election.leader().await?.is_none(), "nobody has campaigned");
+    ensure!(election.leader().await?.is_none(), "expected no leader yet");
     let mut leaders = election.observe();
     let mut watch = observer.watch(WatchTarget::Lock("office".to_owned()));
-    let WatchItem::Started { .. } = with_timeout("the watch starts", watch.next()).await?.context("goes on")?? else {
-        bail!("a watch says first from where")
+    let WatchItem::Started { .. } =
+        with_timeout("the watch starts", watch.next()).await?.context("the watch ended")??
+    else {
+        bail!("expected Started first")
     };
     let mut seen: Vec<Leader> = Vec::new();
     let mut next = async || -> Result<Leader> {
-        let leader = with_timeout("a leader is seen", leaders.next()).await?.context("goes on")??;
+        let leader = with_timeout("a leader is seen", leaders.next()).await?.context("the watch ended")??;
         if let Some(last) = seen.last() {
             ensure!((last.token, last.version) < (leader.token, leader.version), "{last:?} then {leader:?}");
         }
@@ -236,7 +247,7 @@ async fn client_election_survives_raft_leader_kill() -> Result<()> {
         Ok(leader)
     };
     let mut first = anna.election("office").campaign("anna").await?;
-    ensure!(next().await?.owner == "anna", "the first");
+    ensure!(next().await?.owner == "anna", "anna should lead");
     let ben_election = ben.election("office");
     let second = tokio::spawn(async move { ben_election.campaign("ben").await });
     wait_for_waiters(&observer, "office", 1).await?;
@@ -246,14 +257,14 @@ async fn client_election_survives_raft_leader_kill() -> Result<()> {
     first.proclaim("still anna").await?;
     let proclaimed = next().await?;
     ensure!((proclaimed.value.as_slice(), proclaimed.version) == (b"still anna", 1), "{proclaimed:?}");
-    ensure!(first.resign().await?.released, "it led");
+    ensure!(first.resign().await?.released, "was not the leader");
     let second = with_timeout("the next one leads", second).await???;
     let elected = next().await?;
     ensure!((elected.owner.as_str(), elected.token) == ("ben", second.token()), "{elected:?}");
     // The watch delivers every grant exactly once and in order, even across a failover.
     let mut tokens: Vec<u64> = Vec::new();
     while tokens.last() != Some(&second.token().0) {
-        match with_timeout("the watch goes on", watch.next()).await?.context("goes on")?? {
+        match with_timeout("the watch goes on", watch.next()).await?.context("the watch ended")?? {
             WatchItem::Event(event) if event.r#type() == leasehold_client::EventType::Granted => {
                 tokens.push(event.token)
             }
@@ -272,18 +283,18 @@ async fn shutdown_releases_locks_and_crash_lets_them_expire() -> Result<()> {
     let other = connect_as(&cluster, "other").await?;
     let anna = connect_as(&cluster, "anna").await?;
     let held: Vec<Guard> = vec![anna.lock("a").acquire().await?, anna.lock("b").acquire().await?];
-    let session = held[0].session().context("the default session")?;
+    let session = held[0].session().context("no default session")?;
     let waiting = tokio::spawn(anna.lock("a").acquire());
     wait_for_waiters(&other, "a", 1).await?;
-    ensure!(anna.shutdown(CLUSTER_TIMEOUT).await, "answered in time");
+    ensure!(anna.shutdown(CLUSTER_TIMEOUT).await, "shutdown timed out");
     ensure!(held.iter().all(|guard| guard.loss() == Some(Loss::Closed)), "{held:?}");
-    ensure!(waiting.await?.is_err(), "its wait ended with it");
+    ensure!(waiting.await?.is_err(), "shutdown should end the wait");
     for name in ["a", "b"] {
         let lock = other.get(name).await?;
         ensure!(lock.holders.is_empty() && lock.waiter_count == 0, "{lock:?}");
         ensure!(lock.last_lost() == LossReason::LeaseClosed, "{lock:?}");
     }
-    ensure!(other.get_session(session).await?.reason() == LossReason::LeaseClosed, "it says why it ended");
+    ensure!(other.get_session(session).await?.reason() == LossReason::LeaseClosed, "wrong end reason");
 
     let options = ClientOptions { session_ttl: Duration::from_millis(800), ..ClientOptions::new(cluster.endpoints()) };
     let crashed = Client::connect(options).await?;
@@ -292,7 +303,7 @@ async fn shutdown_releases_locks_and_crash_lets_them_expire() -> Result<()> {
     crashed.close();
     let next = with_timeout("it runs out", other.lock("a").acquire()).await??;
     ensure!(next.token() > token && !guard.is_held(), "{next:?}");
-    ensure!(other.get("a").await?.last_lost() == LossReason::Expired, "it was not given back");
+    ensure!(other.get("a").await?.last_lost() == LossReason::Expired, "should have expired");
     Ok(())
 }
 
@@ -311,7 +322,7 @@ async fn thousands_of_shared_waiters_are_all_granted() -> Result<()> {
         readers.push(tokio::spawn(async move {
             let waits = (0..WAITERS_PER_CLIENT).map(|_| reader.lock("gate").shared().acquire());
             let guards = futures_util::future::try_join_all(waits).await?;
-            ensure!(guards.iter().all(Guard::is_held), "all hold it");
+            ensure!(guards.iter().all(Guard::is_held), "a guard was lost");
             Ok((reader, guards))
         }));
     }

@@ -25,7 +25,7 @@ async fn wait_for_known_endpoints(client: &Client, nodes: usize) -> Result<()> {
 /// Waits for a renewal, which is visible as an increase in the guard's remaining time.
 async fn wait_for_renewal(guard: &Guard) -> Result<()> {
     let min_remaining = Cell::new(guard.deadline_left());
-    ensure!(!min_remaining.get().is_zero(), "it was lost: {:?}", guard.loss());
+    ensure!(!min_remaining.get().is_zero(), "the lock was lost: {:?}", guard.loss());
     let has_increased = || async {
         let remaining = guard.deadline_left();
         min_remaining.set(min_remaining.get().min(remaining));
@@ -47,14 +47,14 @@ async fn lock_survives_loss_of_only_configured_endpoint() -> Result<()> {
         wait_for_known_endpoints(&client, 3).await?;
         ensure!(
             client.known_endpoints()[0] == cluster.node(seed_node).client_address(),
-            "the configured one comes first"
+            "the configured endpoint is first"
         );
         cluster.node_mut(seed_node).kill()?;
         // Wait for two renewals, because the first response may have been in flight when the node was killed.
         wait_for_renewal(&guard).await?;
         wait_for_renewal(&guard).await?;
         let next = client.lock("b").acquire().await?;
-        ensure!(guard.release().await?.released && next.release().await?.released, "both were held");
+        ensure!(guard.release().await?.released && next.release().await?.released, "a lock was lost");
         cluster.node_mut(seed_node).start()?;
         cluster.wait_until_all_applied().await?;
     }
@@ -73,7 +73,7 @@ async fn client_without_discovery_uses_only_configured_endpoints() -> Result<()>
     wait_for_known_endpoints(&other, 3).await?;
     ensure!(without_discovery.known_endpoints().len() == 1, "{:?}", without_discovery.known_endpoints());
     cluster.node_mut(1).kill()?;
-    timeout(CLUSTER_TIMEOUT, lost.lost()).await.context("no node renews it")?;
+    timeout(CLUSTER_TIMEOUT, lost.lost()).await.context("the lock should be lost")?;
     ensure!(kept.is_held(), "{:?}", kept.loss());
     Ok(())
 }
@@ -107,7 +107,7 @@ async fn lock_survives_when_every_node_changes_address() -> Result<()> {
     for guard in guards {
         wait_for_renewal(&guard).await?;
         wait_for_renewal(&guard).await?;
-        ensure!(guard.release().await?.released, "it was held");
+        ensure!(guard.release().await?.released, "was not held");
     }
     Ok(())
 }

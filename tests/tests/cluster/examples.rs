@@ -16,7 +16,7 @@ async fn run_example(example: &'static str, cluster: &Cluster) -> Result<String>
     .await??;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{example} ended with {}:\n{stdout}\n{stderr}", output.status);
+    ensure!(output.status.success(), "{example} exited with {}:\n{stdout}\n{stderr}", output.status);
     Ok(stdout)
 }
 

@@ -38,7 +38,7 @@ async fn killed_leader_is_replaced_before_its_lease_expires() -> Result<()> {
                 slow_failovers += 1;
                 ensure!(
                     slow_failovers <= SPLIT_VOTES_MAX,
-                    "time {round}: no other leads within {FAST_FAILOVER_TIMEOUT:?}\n{}",
+                    "round {round}: no new leader within {FAST_FAILOVER_TIMEOUT:?}\n{}",
                     cluster.log_tails()
                 );
                 cluster.wait_for_leader().await?
@@ -67,9 +67,8 @@ async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, s
         let Some(AcquireResult::Granted(granted)) = acquired.into_inner().result else { continue };
         let token = granted.grants[0].token;
         let release = v1::ReleaseRequest { name: name.clone(), token, ..Default::default() };
-        let response =
-            locks.release(release).await.context("a release is answered by whoever leads next")?.into_inner();
-        ensure!(response.released, "{name}, token {token}, was held until its release, of which is said: {response:?}");
+        let response = locks.release(release).await.context("the next leader should handle the release")?.into_inner();
+        ensure!(response.released, "{name}, token {token}, was still held, but the release returned {response:?}");
         state.released.fetch_add(1, Ordering::Relaxed);
     }
     Ok(())

@@ -86,7 +86,7 @@ async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
     let renewed = client.renew(&held.lease, None).await?;
     ensure!(matches!(renewed, leasehold_client::Renewed::Alive { .. }), "a lease was lost in the outage: {renewed:?}");
     let holder = client.get("renewed-at-once").await?.holders;
-    ensure!(holder.len() == 1 && holder[0].token == held.token.0, "{holder:?}, not token {}", held.token);
+    ensure!(holder.len() == 1 && holder[0].token == held.token.0, "expected {holder:?} to have token {}", held.token);
     run.cluster.wait_until_all_applied().await?;
     run.wait_for_progress().await?;
     run.end_fault(fault);
@@ -107,7 +107,7 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
             held.push(acquired);
         }
     }
-    ensure!(held.len() == 20, "nobody else asks for these locks");
+    ensure!(held.len() == 20, "these locks are uncontended");
     let acquired = Moment::now();
     let fault = run.begin_fault("kill -9 of all nodes", None);
     for id in run.cluster.ids() {
@@ -182,6 +182,6 @@ async fn calls_time_out_without_quorum_and_succeed_after_recovery() -> Result<()
     }
     cluster.wait_for_leader().await?;
     client.lock("after").acquire().await?.release().await?;
-    ensure!(client.get("before").await?.holders.is_empty(), "reads work again");
+    ensure!(client.get("before").await?.holders.is_empty(), "the lock should be free");
     Ok(())
 }

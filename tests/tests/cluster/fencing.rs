@@ -24,7 +24,7 @@ async fn fenced_counter_loses_no_updates() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfenced_counter_loses_updates() -> Result<()> {
     let counter = race_with_stalled_holder("unfenced_counter_loses_updates", Resource::unfenced()).await?;
-    ensure!(counter.lost_updates() > 0, "nothing was lost: {counter:?}");
+    ensure!(counter.lost_updates() > 0, "no update was lost: {counter:?}");
     Ok(())
 }
 
@@ -38,32 +38,32 @@ async fn race_with_stalled_holder(test: &str, mut counter: Resource) -> Result<R
     let other = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
     for _ in 0..ROUNDS {
         let stalled = acquire_counter_lock(&stalling_client).await?;
-        let read = counter.read(stalled.token.0).context("the newest token may read")?;
+        let read = counter.read(stalled.token.0).context("read with newest token failed")?;
         // This blocks until the stalled client's lease expires.
         let granted = acquire_counter_lock(&other).await?;
         ensure!(granted.token > stalled.token, "token {} follows {}", granted.token, stalled.token);
         increment(&mut counter, granted.token.0)?;
-        ensure!(other.release("counter", granted.token).await?.released, "the lock was held");
+        ensure!(other.release("counter", granted.token).await?.released, "the lock was lost");
         // The stalled client resumes and writes based on its stale read.
         if !counter.write(stalled.token.0, read) {
             // The write was rejected, so reacquire the lock and retry.
             let reacquired = acquire_counter_lock(&stalling_client).await?;
             increment(&mut counter, reacquired.token.0)?;
-            ensure!(stalling_client.release("counter", reacquired.token).await?.released, "the lock was held");
+            ensure!(stalling_client.release("counter", reacquired.token).await?.released, "the lock was lost");
         }
     }
     Ok(counter)
 }
 
 fn increment(counter: &mut Resource, token: u64) -> Result<()> {
-    let read = counter.read(token).context("the newest token may read")?;
-    ensure!(counter.write(token, read), "the newest token may write");
+    let read = counter.read(token).context("read with newest token failed")?;
+    ensure!(counter.write(token, read), "write with newest token failed");
     Ok(())
 }
 
 async fn acquire_counter_lock(client: &Client) -> Result<Acquired> {
     match client.lock("counter").own_lease().ttl(Duration::from_millis(600)).acquire_raw(Wait::Forever).await? {
         Acquisition::Acquired(acquired) => Ok(acquired),
-        other => bail!("an endless wait came to {other:?}"),
+        other => bail!("an unbounded wait returned {other:?}"),
     }
 }

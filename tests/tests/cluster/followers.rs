@@ -19,7 +19,7 @@ const ROUNDS: usize = 30;
 
 async fn leader_and_follower(cluster: &Cluster) -> Result<(u64, u64)> {
     let leader = cluster.wait_for_leader().await?;
-    let follower = cluster.ids().into_iter().find(|id| *id != leader).context("there are three")?;
+    let follower = cluster.ids().into_iter().find(|id| *id != leader).context("no follower")?;
     Ok((leader, follower))
 }
 
@@ -45,10 +45,10 @@ async fn try_lock_via_follower_sees_release_via_leader() -> Result<()> {
         let name = format!("handed-on-{round}");
         let guard = leader.lock(&name).own_lease().acquire().await?;
         // This read ensures that the follower has applied the grant.
-        ensure!(follower.get(&name).await?.holders.len() == 1, "{name} is held");
+        ensure!(follower.get(&name).await?.holders.len() == 1, "{name} should be held");
         guard.release().await?;
         let result = follower.lock(&name).own_lease().acquire_raw(Wait::Try).await?;
-        ensure!(matches!(result, Acquisition::Acquired(_)), "{name} was released: {result:?}");
+        ensure!(matches!(result, Acquisition::Acquired(_)), "{name} should be free: {result:?}");
     }
     Ok(())
 }
@@ -68,7 +68,7 @@ async fn unlock_by_owner_via_follower_sees_lock_acquired_via_leader() -> Result<
             lock_owner: lock_owner.clone(),
             expiry_in_seconds: 60,
         };
-        ensure!(leader.try_lock_alpha1(lock).await?.into_inner().success, "nobody else asks for {resource_id}");
+        ensure!(leader.try_lock_alpha1(lock).await?.into_inner().success, "{resource_id} should be free");
         let unlock = UnlockRequest { store_name, resource_id, lock_owner };
         let status = follower.unlock_alpha1(unlock).await?.into_inner().status();
         ensure!(status == Status::Success, "round {round}: {status:?}");
@@ -80,7 +80,7 @@ async fn unlock_by_owner_via_follower_sees_lock_acquired_via_leader() -> Result<
 async fn connected_clients(connection: &mut RespConnection) -> Result<usize> {
     let info = String::from_utf8(connection.call(&["INFO", "clients"]).await?)?;
     let count = info.lines().find_map(|line| line.strip_prefix("connected_clients:"));
-    Ok(count.context("INFO counts them")?.trim().parse()?)
+    Ok(count.context("no count in INFO")?.trim().parse()?)
 }
 
 /// A node is paused while a client unlocks through it. The client gives up and reacquires the lock with the same value
@@ -115,7 +115,7 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
         tokio::time::timeout(CLUSTER_TIMEOUT, closed).await??;
         let left = String::from_utf8(via_leader.call(&["PTTL", "k"]).await?)?;
         let left_ms: i64 = left.trim().trim_start_matches(':').parse()?;
-        ensure!(left_ms > 1_000, "after {command:?}, {left_ms} ms are left of the next hold");
+        ensure!(left_ms > 1_000, "after {command:?}, the next hold has {left_ms} ms left");
         let released = via_leader.call(&["DELEX", "k", "IFEQ", "me"]).await?;
         ensure!(released == b":1\r\n", "{released:?}");
     }
@@ -146,7 +146,7 @@ async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
         let mut via_leader = DaprClient::new(via_leader.clone());
         async move { via_leader.try_lock_alpha1(lock).await.ok()?.into_inner().success.then_some(()) }
     };
-    try_lock(1).await.context("it is free")?;
+    try_lock(1).await.context("should be free")?;
     let mut via_follower = TcpStream::connect(&http).await?;
     cluster.node_mut(follower).pause()?;
     let body = r#"{"resourceId":"k","lockOwner":"me"}"#;
@@ -158,6 +158,6 @@ async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
     cluster.node_mut(follower).resume();
     eventually(CLUSTER_TIMEOUT, "the node has done with the unlock", || no_other_connections(&http)).await?;
     let lock = Client::connect(ClientOptions::new([address])).await?.get("lock||default||k").await?;
-    ensure!(lock.holders.len() == 1, "the next hold was ended: {lock:?}");
+    ensure!(lock.holders.len() == 1, "the next hold was released: {lock:?}");
     Ok(())
 }

@@ -85,7 +85,7 @@ async fn invalid_requests_are_rejected_with_field_name_and_no_effect() -> Result
     }
     let zero = AcquireRequest { wait_ms: Some(0), ..acquire_request("fresh") };
     ensure_rejected(
-        &service.acquire(zero).await.err().context("a wait of 0 was taken")?,
+        &service.acquire(zero).await.err().context("a wait of 0 was accepted")?,
         Code::InvalidArgument,
         "wait_ms",
         "1",
@@ -97,28 +97,28 @@ async fn invalid_requests_are_rejected_with_field_name_and_no_effect() -> Result
     let malformed = service.renew(renew("nonsense")).await.err().context("a malformed lease was renewed")?;
     ensure_rejected(&malformed, Code::InvalidArgument, "leases[0].lease", "hexadecimal")?;
     let unknown = service.renew(renew("00000000000000ff")).await?.into_inner();
-    ensure!(!unknown.leases[0].alive, "an unknown lease lives: {unknown:?}");
+    ensure!(!unknown.leases[0].alive, "an unknown lease is alive: {unknown:?}");
     let release = |name: &str, token| ReleaseRequest { name: name.into(), token, ..ReleaseRequest::default() };
     for (name, token) in [("held", other), ("other", token), ("held", token + 1_000_000)] {
-        let status = service.release(release(name, token)).await.err().context("a foreign token released")?;
+        let status = service.release(release(name, token)).await.err().context("a wrong token was accepted")?;
         ensure!(status.code() == Code::FailedPrecondition, "{name} with token {token}: {status:?}");
     }
     // Releasing with a stale token is not an error and does not affect the current holder.
-    ensure!(service.release(release("other", other)).await?.into_inner().released, "its holder releases it");
+    ensure!(service.release(release("other", other)).await?.into_inner().released, "holder's release failed");
     let (newer, _) = acquire_free_lock(&mut service, "other").await?;
     let stale = service.release(release("other", other)).await?.into_inner();
     ensure!(!stale.released, "a stale token released token {newer}");
     for (name, token) in [("held", token), ("other", newer)] {
         let get = v1::GetRequest { name: name.into(), ..Default::default() };
         let lock = service.get(get).await?.into_inner().lock.context("a lock")?;
-        ensure!(lock.holders.len() == 1 && lock.holders[0].token == token, "{name} is not held as before: {lock:?}");
+        ensure!(lock.holders.len() == 1 && lock.holders[0].token == token, "the holder of {name} changed: {lock:?}");
     }
     let fresh = service.get(v1::GetRequest { name: "fresh".into(), ..Default::default() }).await?.into_inner();
     ensure!(
         fresh.lock.is_none_or(|lock| lock.holders.is_empty() && lock.waiters.is_empty()),
-        "a refused acquire left a trace"
+        "a rejected acquire left state"
     );
-    ensure!(service.renew(renew(&lease)).await?.into_inner().leases[0].alive, "the lease lives");
+    ensure!(service.renew(renew(&lease)).await?.into_inner().leases[0].alive, "the lease ended");
     Ok(())
 }
 
@@ -131,7 +131,7 @@ async fn cli_reports_errors_with_distinct_exit_codes() -> Result<()> {
     let run = |arguments: &[&str]| run_cli(&endpoints, arguments);
     let held = run(&["acquire", "held", "--try", "--ttl", "60s", "-o", "json"])?;
     let held: serde_json::Value = serde_json::from_slice(&held.stdout)?;
-    let token = held["token"].as_str().context("the token is text")?.to_owned();
+    let token = held["token"].as_str().context("the token is not a string")?.to_owned();
     let long = "x".repeat(513);
     for (code, expected_text, arguments) in [
         (64, "NAME", vec!["acquire", "", "--try"]),
@@ -152,18 +152,18 @@ async fn cli_reports_errors_with_distinct_exit_codes() -> Result<()> {
         ensure!(output.status.code() == Some(code), "{arguments:?}: {}, not {code}\n{out}\n{err}", output.status);
         ensure!(
             err.contains(expected_text) || out.contains(expected_text),
-            "{arguments:?} does not say `{expected_text}`:\n{out}\n{err}"
+            "{arguments:?} did not print `{expected_text}`:\n{out}\n{err}"
         );
     }
     let released = run(&["release", "held", &token])?;
-    ensure!(released.status.success(), "the holder releases: {}", stdout_and_stderr(&released).1);
+    ensure!(released.status.success(), "the release failed: {}", stdout_and_stderr(&released).1);
     let again = run(&["release", "held", &token, "-o", "json"])?;
     let response: serde_json::Value = serde_json::from_slice(&again.stdout)?;
-    ensure!(again.status.success() && response["released"] == false, "what is no longer held: {response}");
+    ensure!(again.status.success() && response["released"] == false, "expected released=false: {response}");
     let unreachable = run_cli("127.0.0.1:1", &["acquire", "a", "--try", "--timeout", "1s"])?;
     ensure!(
         unreachable.status.code() == Some(69),
-        "nobody listens there: {} {}",
+        "expected exit code 69: {} {}",
         unreachable.status,
         stdout_and_stderr(&unreachable).1
     );
@@ -201,9 +201,9 @@ fn ensure_rejected(status: &Status, code: Code, field: &str, expected_text: &str
     ensure!(status.code() == code, "{field}: {status:?}");
     let details = status.get_error_details();
     let names_field = details.bad_request().is_some_and(|bad| bad.field_violations.iter().any(|it| it.field == field));
-    ensure!(names_field, "{field} is not named: {details:?}");
+    ensure!(names_field, "{field} missing from {details:?}");
     let reason = details.error_info().with_context(|| format!("{field}: no ErrorInfo"))?;
     ensure!(reason.domain == "leasehold" && !reason.reason.is_empty(), "{field}: {reason:?}");
-    ensure!(status.message().contains(expected_text), "{field}: `{}` does not say `{expected_text}`", status.message());
+    ensure!(status.message().contains(expected_text), "{field}: `{}` lacks `{expected_text}`", status.message());
     Ok(())
 }

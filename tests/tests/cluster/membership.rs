@@ -11,8 +11,8 @@ use leasehold_tests::{TestRun, acquire_cluster_permit};
 const EXIT_REJECTED: i32 = 65;
 
 async fn raft_id(cluster: &Cluster, id: u64) -> Result<u64> {
-    let status = cluster.status(id).await.context("it answers")?;
-    status.nodes.iter().find(|node| node.id == id).map(|node| node.member_id).context("it lists itself")
+    let status = cluster.status(id).await.context("no status")?;
+    status.nodes.iter().find(|node| node.id == id).map(|node| node.member_id).context("node not listed")
 }
 
 /// Wipes a node's data, restarts the node, and waits until it has rejoined.
@@ -70,7 +70,7 @@ fn run_cli(cluster: &Cluster, args: &[&str]) -> Result<Output> {
 /// Waits until the node exits with code 65, and checks that its log contains `expected_text`.
 async fn wait_for_rejection_exit(cluster: &mut Cluster, id: u64, expected_text: &str) -> Result<()> {
     let ExitWaitOutcome::Exited { status, .. } = cluster.wait_for_exit_or(&[id], || async { None::<()> }).await? else {
-        unreachable!("nothing else was asked for")
+        unreachable!("only an exit ends this wait")
     };
     let log_tail = cluster.node(id).log_tail();
     ensure!(
@@ -103,9 +103,9 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() -> Result<()
         ensure!(removed.status.success(), "{removed:?}");
         wait_for_rejection_exit(&mut cluster, id, "was removed from the cluster").await?;
     }
-    let status = cluster.status(2).await.context("it answers")?;
+    let status = cluster.status(2).await.context("no status")?;
     ensure!(status.nodes.len() == 3 && status.failures_tolerated == Some(1), "{status:?}");
-    ensure!(held.release().await?.released, "it was held all the time");
+    ensure!(held.release().await?.released, "the lock was lost");
     Ok(())
 }
 

@@ -84,7 +84,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
         .await
         .context(new.node(2).log_tail())?;
     ensure!(readiness.starts_with("HTTP/1.1 503"), "{readiness}");
-    let status = new.status(1).await.context("it answers")?;
+    let status = new.status(1).await.context("no status")?;
     ensure!(status.trouble.contains("the cluster was restored"), "{status:?}");
     // Use only a running node, because the CLI reports the last error that it encountered.
     let rejected = run_cli(&new, &["acquire", "orders", "--try", "--endpoints", &new.node(1).client_address()])?;
@@ -93,8 +93,8 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
 
     new.node_mut(3).start()?;
     let after = next_fencing_token(&new).await?;
-    let status = new.status(2).await.context("it answers")?;
-    ensure!(after > before, "tokens ascend: {before} {after}");
+    let status = new.status(2).await.context("no status")?;
+    ensure!(after > before, "tokens must increase: {before} {after}");
     ensure!(status.log_time_ms > GRACE_PERIOD_MS && status.nodes.len() == 3, "{status:?}");
     let limits = run_cli_ok(&new, &["limits", "get", "billing", "-o", "json"])?;
     ensure!(limits.contains("55"), "{limits}");
@@ -107,7 +107,7 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
         let running: Vec<u64> = [1, 2].into_iter().filter(|id| lost.node(*id).is_responsive()).collect();
         let ExitWaitOutcome::Exited { id, status } = lost.wait_for_exit_or(&running, || async { None::<()> }).await?
         else {
-            unreachable!("nothing else was asked for")
+            unreachable!("only an exit ends this wait")
         };
         let message = lost.node(id).log_tail();
         ensure!(
@@ -119,6 +119,6 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     new.node_mut(2).kill()?;
     new.node_mut(2).start()?;
     new.wait_for_leader().await?;
-    ensure!(next_fencing_token(&new).await? > after, "tokens ascend");
+    ensure!(next_fencing_token(&new).await? > after, "tokens must increase");
     Ok(())
 }

@@ -37,14 +37,14 @@ async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
     let shared = client.lock("shared").shared().acquire().await?;
     let permits = client.lock("pool").permits(2, 3).acquire().await?;
     let several = client.locks(["one", "two"]).acquire().await?;
-    let session = exclusive.session().context("a guard of the default session")?;
+    let session = exclusive.session().context("no default session")?;
     for _ in 0..3 {
         let leader = cluster.wait_for_leader().await?;
         cluster.node_mut(leader).kill()?;
         cluster.wait_for_leader().await?;
         // The new leader must report the session as alive.
-        let reported = client.get_session(session).await?.session.context("the session is open")?;
-        ensure!(reported.grants.len() == 5, "it holds {:?}", reported.grants);
+        let reported = client.get_session(session).await?.session.context("session not found")?;
+        ensure!(reported.grants.len() == 5, "unexpected grants: {:?}", reported.grants);
         ensure!(exclusive.is_held() && shared.is_held() && permits.is_held() && several.is_held(), "a guard was lost");
         let holder = client.get("exclusive").await?.holders;
         ensure!(holder.len() == 1 && holder[0].token == exclusive.token().0, "{holder:?}");
@@ -59,8 +59,8 @@ async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
     .await?;
     ensure!(exclusive.is_held(), "lost: {:?}", exclusive.loss());
     let released = exclusive.release().await?;
-    ensure!(released.released, "the lock was its own until the end");
-    ensure!(client.shutdown(CLUSTER_TIMEOUT).await, "the session closes in time");
+    ensure!(released.released, "the lock was lost before its release");
+    ensure!(client.shutdown(CLUSTER_TIMEOUT).await, "shutdown timed out");
     let other = connect_with_session_ttl(cluster.endpoints(), Duration::from_secs(5)).await?;
     for name in ["shared", "pool", "one", "two"] {
         ensure!(other.get(name).await?.holders.is_empty(), "{name} is still held after its session was closed");
@@ -80,7 +80,7 @@ async fn wait_without_request_id_is_canceled_when_its_node_dies() -> Result<()> 
     let session = client.session().open().await?;
     for via_leader in [false, true] {
         let leader = cluster.wait_for_leader().await?;
-        let other = cluster.ids().into_iter().find(|id| *id != leader).context("three nodes")?;
+        let other = cluster.ids().into_iter().find(|id| *id != leader).context("no follower")?;
         let node = if via_leader { leader } else { other };
         let address = format!("http://{}", cluster.node(node).client_address());
         let mut lock_service = LockServiceClient::new(Endpoint::from_shared(address)?.connect().await?);
@@ -96,7 +96,7 @@ async fn wait_without_request_id_is_canceled_when_its_node_dies() -> Result<()> 
         eventually(CLUSTER_TIMEOUT, "the wait", || async { waiters().await.filter(|waiters| waiters.len() == 1) })
             .await?;
         cluster.node_mut(node).kill()?;
-        ensure!(call.await?.is_err(), "its node is gone");
+        ensure!(call.await?.is_err(), "the call should fail");
         let min_left_ms = AtomicU64::new(u64::MAX);
         eventually(CLUSTER_TIMEOUT, "the end of the wait", || async {
             let waiters = waiters().await?;
@@ -106,7 +106,7 @@ async fn wait_without_request_id_is_canceled_when_its_node_dies() -> Result<()> 
         })
         .await?;
         let left = min_left_ms.into_inner();
-        ensure!(left > 10_000, "it ended by its time: {left} ms were left");
+        ensure!(left > 10_000, "the wait ran down to {left} ms before it ended");
         cluster.node_mut(node).start()?;
         cluster.wait_until_all_applied().await?;
     }
@@ -145,22 +145,22 @@ async fn partitioned_client_detects_loss_before_locks_are_regranted() -> Result<
         for proxy in &proxies {
             proxy.cut();
         }
-        let loss = timeout(CLUSTER_TIMEOUT, first.lost()).await.context("it never hears of its loss")?;
-        timeout(CLUSTER_TIMEOUT, second.lost()).await.context("it never hears of its second loss")?;
+        let loss = timeout(CLUSTER_TIMEOUT, first.lost()).await.context("first loss not reported")?;
+        timeout(CLUSTER_TIMEOUT, second.lost()).await.context("second loss not reported")?;
         let lost_at = Moment::now();
-        let (granted, guard) = timeout(CLUSTER_TIMEOUT, next).await.context("the other never gets the locks")???;
-        ensure!(matches!(loss, Loss::Expired), "round {round}: lost by its own clock, not {loss:?}");
-        ensure!(lost_at <= granted, "round {round}: heard of the loss at {lost_at}, another was granted at {granted}");
-        ensure!(!first.is_held() && !second.is_held(), "a loss is for ever");
+        let (granted, guard) = timeout(CLUSTER_TIMEOUT, next).await.context("the waiter was never granted")???;
+        ensure!(matches!(loss, Loss::Expired), "round {round}: expected Expired, got {loss:?}");
+        ensure!(lost_at <= granted, "round {round}: loss reported at {lost_at}, after the next grant at {granted}");
+        ensure!(!first.is_held() && !second.is_held(), "a loss is final");
         guard.release().await?;
         for proxy in &proxies {
             proxy.heal();
         }
         // The client replaces a lost session with a new one.
         let again =
-            timeout(CLUSTER_TIMEOUT, partitioned.lock("first").acquire()).await.context("it never comes back")??;
-        ensure!(again.token() > first.token(), "tokens only grow");
-        ensure!(again.session() != first.session(), "a lost session does not come back");
+            timeout(CLUSTER_TIMEOUT, partitioned.lock("first").acquire()).await.context("reacquire timed out")??;
+        ensure!(again.token() > first.token(), "tokens must increase");
+        ensure!(again.session() != first.session(), "a lost session was reused");
         again.release().await?;
     }
     Ok(())
@@ -185,7 +185,7 @@ async fn check_fifo_grants(count: usize) -> Result<()> {
     let watcher = connect_with_session_ttl(cluster.endpoints(), ttl).await?;
     let first = watcher.lock("busy").acquire().await?;
     let mut watch = watcher.watch(WatchTarget::Lock("busy".into()));
-    ensure!(matches!(watch.next().await, Some(Ok(WatchItem::Started { .. }))), "the watch begins");
+    ensure!(matches!(watch.next().await, Some(Ok(WatchItem::Started { .. }))), "expected Started");
     let mut tasks = JoinSet::new();
     for number in 0..WAITING_CLIENTS {
         let client = connect_with_session_ttl(cluster.endpoints(), ttl).await?;
@@ -197,10 +197,10 @@ async fn check_fifo_grants(count: usize) -> Result<()> {
             }
             let mut held = 0;
             while let Some(done) = waiters.join_next().await {
-                ensure!(done??.released, "a waiter lost what it was granted");
+                ensure!(done??.released, "a waiter lost its grant");
                 held += 1;
             }
-            ensure!(client.shutdown(CLUSTER_TIMEOUT).await, "its session closes in time");
+            ensure!(client.shutdown(CLUSTER_TIMEOUT).await, "shutdown timed out");
             Ok(held)
         });
     }
@@ -211,13 +211,13 @@ async fn check_fifo_grants(count: usize) -> Result<()> {
     first.release().await?;
     let (queued, granted) = timeout(HANDOVERS_TIMEOUT, queue_and_grant_order(&mut watch, count))
         .await
-        .context("the handovers take too long")??;
+        .context("the handovers timed out")??;
     let mut held = 0;
     while let Some(done) = tasks.join_next().await {
         held += done??;
     }
     ensure!(held == count, "{held} of {count} waiters were granted the lock");
-    ensure!(queued == granted, "granted in another order than queued");
+    ensure!(queued == granted, "grants are not in queue order");
     Ok(())
 }
 
@@ -271,18 +271,18 @@ async fn force_release_reports_reason_and_honors_lock_delay() -> Result<()> {
     let forced_at = Moment::now();
     ensure!(
         operator.force_release("taken", force_released.token(), "maintenance at noon").await?.released,
-        "it was held"
+        "was not held"
     );
-    let loss = timeout(CLUSTER_TIMEOUT, force_released.lost()).await.context("the loser is never told")?;
+    let loss = timeout(CLUSTER_TIMEOUT, force_released.lost()).await.context("loss not reported")?;
     let Loss::Ended { reason: Some(leasehold_client::LossReason::Forced), note } = &loss else {
         anyhow::bail!("told {loss:?}");
     };
     ensure!(note == "maintenance at noon", "told {note:?}");
-    ensure!(kept.is_held(), "the rest of the session is as it was");
-    let next = timeout(CLUSTER_TIMEOUT, waiting).await.context("the lock-delay never ends")???;
-    ensure!(forced_at.elapsed() >= delay, "the lock-delay of {delay:?} was not honoured");
-    ensure!(next.token() > force_released.token(), "tokens only grow");
-    let reported = operator.get("taken").await?.loss.context("why it was last lost is remembered")?;
+    ensure!(kept.is_held(), "the session's other lock was lost");
+    let next = timeout(CLUSTER_TIMEOUT, waiting).await.context("the lock-delay never ended")???;
+    ensure!(forced_at.elapsed() >= delay, "the lock-delay of {delay:?} was not honored");
+    ensure!(next.token() > force_released.token(), "tokens must increase");
+    let reported = operator.get("taken").await?.loss.context("the last loss is not recorded")?;
     ensure!(reported.note == "maintenance at noon" && reported.token == force_released.token().0, "{reported:?}");
     Ok(())
 }
@@ -291,7 +291,7 @@ async fn force_release_reports_reason_and_honors_lock_delay() -> Result<()> {
 async fn new_cluster_starts_at_highest_format_level() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let cluster = Cluster::start(ClusterOptions::default()).await?;
-    let status = StatusClient::fetch(&cluster.endpoints()[0]).await.context("a node answers")?;
+    let status = StatusClient::fetch(&cluster.endpoints()[0]).await.context("no status")?;
     let highest = leasehold_state_machine::LEVEL_MAX;
     ensure!(status.level == highest && status.nodes.iter().all(|node| node.level_max == highest), "{status:?}");
     Ok(())

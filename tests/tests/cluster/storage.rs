@@ -82,7 +82,7 @@ async fn node_out_of_file_descriptors_survives_and_snapshots_later() -> Result<(
             .then_some(())
     };
     eventually(CLUSTER_TIMEOUT, "the snapshot is written", has_written).await?;
-    ensure!(run.cluster.node_mut(victim).exit_status().is_none(), "the node has ended");
+    ensure!(run.cluster.node_mut(victim).exit_status().is_none(), "the node exited");
     run.end_fault(fault);
     run.finish(&[C1, C2, C4, C11]).await
 }
@@ -123,19 +123,19 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
     // purges 256 entries at a time.
     while latest_snapshot_index(&data.join("snapshots")) < 400 {
         rounds += 1;
-        ensure!(rounds < 2_000, "no such snapshot after {rounds} grants");
+        ensure!(rounds < 2_000, "log not compacted after {rounds} grants");
         client.lock("a").acquire().await?.release().await?;
     }
     cluster.node_mut(victim).terminate()?;
     let backup = data.with_extension("aside");
     copy_dir(&data, &backup)?;
 
-    let snapshot = largest_file(&data.join("snapshots")).context("there is a snapshot")?;
-    let log = largest_file(&data.join("log")).context("there is a log")?;
+    let snapshot = largest_file(&data.join("snapshots")).context("no snapshot file")?;
+    let log = largest_file(&data.join("log")).context("no log file")?;
     let identity = fs::read_dir(&data)?
         .filter_map(Result::ok)
         .find(|file| file.file_name().to_string_lossy().contains("identity"))
-        .context("there is an identity")?
+        .context("no identity file")?
         .path();
     for (what, file, site) in [
         ("a bit of the snapshot", &snapshot, CorruptionSite::Middle),
@@ -156,8 +156,8 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
         }
         let log_text = cluster.node(victim).log_text()[log_offset..].to_owned();
         let status = exit_status.with_context(|| format!("{what} was flipped, and the node runs:\n{log_text}"))?;
-        ensure!(!status.success(), "{what} was flipped, and the node ended with {status}:\n{log_text}");
-        let dir = file.strip_prefix(&data)?.components().next().context("it lies in the data folder")?;
+        ensure!(!status.success(), "{what} was corrupted, but the node exited with {status}:\n{log_text}");
+        let dir = file.strip_prefix(&data)?.components().next().context("not in the data directory")?;
         let expected_path = data.join(dir);
         ensure!(
             log_text.contains(&*expected_path.to_string_lossy()),
@@ -192,10 +192,14 @@ async fn corrupt_checkpoint_is_rebuilt() -> Result<()> {
     cluster.node_mut(victim).start()?;
     cluster.wait_until_all_applied().await?;
     let log_text = cluster.node(victim).log_text();
-    ensure!(log_text.contains("rebuilding it from the snapshot and the log"), "the log does not say so:\n{log_text}");
+    ensure!(log_text.contains("rebuilding it from the snapshot and the log"), "no rebuild was logged:\n{log_text}");
     let direct_client = Client::connect(ClientOptions::new([cluster.node(victim).client_address()])).await?;
     let holders = direct_client.get("kept").await?.holders;
-    ensure!(holders.len() == 1 && holders[0].token == kept.token().0, "{holders:?}, not token {}", kept.token());
+    ensure!(
+        holders.len() == 1 && holders[0].token == kept.token().0,
+        "expected {holders:?} to have token {}",
+        kept.token()
+    );
     kept.release().await?;
     Ok(())
 }
@@ -249,7 +253,7 @@ fn latest_snapshot_index(dir: &Path) -> u64 {
 fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     for file in all_files(from) {
         let target = to.join(file.strip_prefix(from)?);
-        fs::create_dir_all(target.parent().context("a file lies in a folder")?)?;
+        fs::create_dir_all(target.parent().context("no parent directory")?)?;
         fs::copy(&file, &target)?;
     }
     Ok(())

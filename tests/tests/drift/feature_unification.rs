@@ -16,7 +16,7 @@ fn dependency_features(selection: &[&str]) -> Result<BTreeSet<String>> {
         .args(selection)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .output()
-        .context("cargo does not start")?;
+        .context("cannot run cargo")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout)?;
     // `cargo tree` marks crates that it has already listed with `(*)`.
@@ -28,11 +28,11 @@ fn dependency_features(selection: &[&str]) -> Result<BTreeSet<String>> {
 fn tests_and_product_use_same_dependency_features() -> Result<()> {
     let product = dependency_features(&["--package", "leasehold", "--edges", "normal,build"])?;
     let tests = dependency_features(&["--workspace", "--edges", "normal,build,dev"])?;
-    ensure!(product.len() > 100, "cargo tree names {} crates only", product.len());
+    ensure!(product.len() > 100, "cargo tree lists only {} crates", product.len());
     let product_only: Vec<&String> = product.difference(&tests).collect();
     ensure!(
         product_only.is_empty(),
-        "the tests have these with other features: name those in crates/leasehold/Cargo.toml too, or in [workspace.dependencies]: {product_only:?}"
+        "the tests build these with different features: add the features to crates/leasehold/Cargo.toml or [workspace.dependencies]: {product_only:?}"
     );
     Ok(())
 }

@@ -20,6 +20,6 @@ use anyhow::{Result, ensure};
 
 /// Returns an error that lists all problems, one per line, if there are any.
 fn ensure_no_problems(problems: &[String]) -> Result<()> {
-    ensure!(problems.is_empty(), "pages or comments are not as the code is:\n{}", problems.join("\n"));
+    ensure!(problems.is_empty(), "pages or comments do not match the code:\n{}", problems.join("\n"));
     Ok(())
 }

@@ -59,7 +59,7 @@ fn stale_generated_section_is_detected() -> Result<()> {
     let generated = replace_generated_sections(&page("old"), &[("a", "new\n".to_owned())])?;
     assert_eq!(generated, page("new"));
     assert!(compare("a.md", &page("new"), &generated).is_ok());
-    let stale = compare("a.md", &page("old"), &generated).expect_err("it differs").to_string();
+    let stale = compare("a.md", &page("old"), &generated).expect_err("should differ").to_string();
     assert!(stale.starts_with("a.md:4 is out of date"), "{stale}");
     assert!(replace_generated_sections(&page("old"), &[("b", String::new())]).is_err());
     assert_eq!(markdown_table(["A"], [["x|y".to_owned()]]), "| A |\n| --- |\n| x\\|y |\n");

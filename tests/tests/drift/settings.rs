@@ -94,7 +94,7 @@ fn reference_page_for_settings_is_up_to_date() -> Result<()> {
         let (variable, description) = option.env_var_and_description();
         flags.push([backticked(&option.syntax), backticked(&key), backticked(variable), description]);
     }
-    ensure!(!flags.is_empty(), "no flags were found in the help of serve");
+    ensure!(!flags.is_empty(), "no flags found in `serve --help`");
     let row = |key: &String| {
         let doc = docs.remove(key).filter(|doc| !doc.is_empty());
         Ok([
@@ -132,7 +132,7 @@ fn unknown_tuning_keys_and_env_vars_are_detected() {
 #[test]
 fn config_keys_are_parsed_from_unknown_field_error() -> Result<()> {
     assert!(table_keys("tuning")?.contains(&"heartbeat".to_owned()));
-    assert!(table_keys("dapr.stores")?.contains(&"name".to_owned()), "a list of tables has keys, too");
+    assert!(table_keys("dapr.stores")?.contains(&"name".to_owned()), "an array of tables has keys too");
     assert_eq!(table_keys("listen")?, [""; 0]);
     Ok(())
 }

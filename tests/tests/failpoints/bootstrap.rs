@@ -53,7 +53,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
             let ExitWaitOutcome::Exited { status, .. } =
                 cluster.wait_for_exit_or(&[id], || async { None::<()> }).await?
             else {
-                unreachable!("nothing else was asked for")
+                unreachable!("only an exit ends this wait")
             };
             format!("ended with {status}")
         }
@@ -76,7 +76,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
     };
     let first = eventually(CLUSTER_TIMEOUT, "a lock is granted and released", grant).await?;
     let second = eventually(CLUSTER_TIMEOUT, "a lock is granted and released again", grant).await?;
-    ensure!(first < second, "tokens ascend: {first} {second}");
+    ensure!(first < second, "tokens must increase: {first} {second}");
     cluster.wait_until_all_applied().await?;
     Ok(outcome)
 }
@@ -138,7 +138,7 @@ async fn survives_crashes_during_restore() -> Result<()> {
         cluster.node_mut(1).start()?;
         let ExitWaitOutcome::Exited { status, .. } = cluster.wait_for_exit_or(&[1], || async { None::<()> }).await?
         else {
-            unreachable!("nothing else was asked for")
+            unreachable!("only an exit ends this wait")
         };
         cluster.node_mut(1).clear_startup_failpoints();
         cluster.node_mut(1).start()?;

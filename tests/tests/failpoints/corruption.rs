@@ -37,9 +37,9 @@ async fn corrupt_files_are_rejected_or_repaired() -> Result<()> {
                     let context = format!("{corruption:?} of {} (seed {seed}): {status}:\n{log_text}", file.display());
                     ensure!(status.code() == Some(70), "{context}");
                     // The error must name at least the directory that contains the file.
-                    let dir = file.strip_prefix(&data)?.components().next().context("it lies in the data folder")?;
+                    let dir = file.strip_prefix(&data)?.components().next().context("not in the data directory")?;
                     let expected_path = data.join(dir);
-                    ensure!(log_text.contains(&*expected_path.to_string_lossy()), "it names no file; {context}");
+                    ensure!(log_text.contains(&*expected_path.to_string_lossy()), "the log names no file; {context}");
                     std::fs::remove_dir_all(&data)?;
                     copy_dir(&backup, &data)?;
                     harness.run.cluster.node_mut(victim).start()?;

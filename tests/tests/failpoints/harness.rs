@@ -116,7 +116,7 @@ impl Harness {
 
     pub(crate) async fn random_follower(&mut self) -> Result<u64> {
         let (_, followers) = self.leader_and_followers().await?;
-        followers.choose(&mut self.rng).copied().context("there are followers")
+        followers.choose(&mut self.rng).copied().context("no follower")
     }
 
     /// Arms a failpoint on running nodes. It randomly fires on the first or the second hit.
@@ -184,16 +184,13 @@ impl Harness {
     fn check_exit(&self, id: u64, status: ExitStatus, effect: FailpointEffect) -> Result<String> {
         let log_text = self.run.cluster.node(id).log_text();
         if effect == FailpointEffect::Abort {
-            ensure!(status.signal() == Some(9), "the process was to be killed, it ended with {status}");
+            ensure!(status.signal() == Some(9), "expected SIGKILL, got {status}");
             return Ok("killed".into());
         }
-        ensure!(
-            status.code() == Some(EXIT_INTERNAL),
-            "the node was to stop with {EXIT_INTERNAL}, it ended with {status}"
-        );
+        ensure!(status.code() == Some(EXIT_INTERNAL), "expected exit code {EXIT_INTERNAL}, got {status}");
         ensure!(
             log_text.contains(effect.expected_log_message()),
-            "the node does not say {:?}",
+            "the node did not log {:?}",
             effect.expected_log_message()
         );
         Ok(format!("stopped, saying {:?}", effect.expected_log_message()))
@@ -213,7 +210,7 @@ impl Harness {
         match self.run.cluster.wait_for_exit_or(&[id], has_advanced).await? {
             ExitWaitOutcome::Exited { status, .. } => self.check_exit(id, status, effect),
             ExitWaitOutcome::ConditionMet(_) => {
-                ensure!(effect != FailpointEffect::Abort, "the process was to be killed, and goes on");
+                ensure!(effect != FailpointEffect::Abort, "the process should have been killed");
                 self.run.wait_for_progress().await?;
                 match self.run.cluster.node_mut(id).exit_status() {
                     Some(status) => self.check_exit(id, status, effect),
@@ -235,7 +232,7 @@ pub(crate) fn report_failpoint(point: &str, effect: FailpointEffect, outcome: &s
 }
 
 /// Prints one line with an action and its outcome.
-#[expect(clippy::print_stderr, reason = "the table of failpoints is what these tests are for")]
+#[expect(clippy::print_stderr, reason = "prints the table of failpoint results")]
 pub(crate) fn report_outcome(description: &str, outcome: &str) {
     eprintln!("{description} | {outcome}");
 }

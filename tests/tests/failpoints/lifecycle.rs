@@ -57,7 +57,7 @@ impl Harness {
             self.run.cluster.wait_for_exit_or(&[victim], || async { None::<()> }).await?;
             let has_partial =
                 list_files(&snapshots).iter().any(|file| file.extension().is_some_and(|extension| extension == "tmp"));
-            return has_partial.then_some(()).context("it left a snapshot that was not finished");
+            return has_partial.then_some(()).context("expected a partial snapshot file");
         }
         self.run.cluster.node_mut(victim).kill()?;
         match state {

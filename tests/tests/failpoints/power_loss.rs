@@ -84,8 +84,8 @@ async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
     harness.run.wait_for_progress().await?;
     match cut_all_power_and_check(&mut harness).await {
         Ok(report) => {
-            ensure!(!report.is_clean(), "acknowledged grants were never synced, and nobody misses them:\n{report}");
-            ensure!(reports_data_loss(&report), "what was found is not that something acknowledged is gone:\n{report}");
+            ensure!(!report.is_clean(), "the loss of unsynced grants was not detected:\n{report}");
+            ensure!(reports_data_loss(&report), "the violations found are not data loss:\n{report}");
         }
         // A node's remaining files may be inconsistent, in which case it fails to start or exits.
         Err(error) => {
@@ -129,11 +129,11 @@ async fn full_disk_stops_node_with_error_until_space_is_freed() -> Result<()> {
         let ExitWaitOutcome::Exited { status, .. } =
             harness.run.cluster.wait_for_exit_or(&[victim], || async { None::<()> }).await?
         else {
-            unreachable!("nothing else was asked for")
+            unreachable!("only an exit ends this wait")
         };
         let log_text = harness.run.cluster.node(victim).log_text()[log_offset..].to_owned();
-        ensure!(status.code() == Some(EXIT_INTERNAL), "it ended with {status}:\n{log_text}");
-        ensure!(log_text.contains("No space left on device"), "it does not say why it stops:\n{log_text}");
+        ensure!(status.code() == Some(EXIT_INTERNAL), "exited with {status}:\n{log_text}");
+        ensure!(log_text.contains("No space left on device"), "the cause was not logged:\n{log_text}");
         harness.run.wait_for_progress().await?;
         harness.run.cluster.node_mut(victim).disk_mut().remove_filler()?;
         harness.run.cluster.node_mut(victim).start()?;

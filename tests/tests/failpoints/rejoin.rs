@@ -26,8 +26,8 @@ impl Harness {
         let victim = self.random_follower().await?;
         let leader = self.run.cluster.wait_for_leader().await?;
         let fault = self.run.begin_fault(point, Some(victim));
-        let status = self.run.cluster.status(leader).await.context("the leader answers")?;
-        let before = status.nodes.iter().find(|node| node.id == victim).context("it is a member")?.member_id;
+        let status = self.run.cluster.status(leader).await.context("no leader status")?;
+        let before = status.nodes.iter().find(|node| node.id == victim).context("not a member")?.member_id;
         let armed_node = if on_leader { leader } else { victim };
         self.run.cluster.node_mut(victim).kill()?;
         self.run.cluster.node_mut(victim).wipe()?;

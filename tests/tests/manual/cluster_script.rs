@@ -46,13 +46,13 @@ impl Drop for ClusterScript {
 fn cluster_script_subcommands_control_local_cluster() -> Result<()> {
     let script = ClusterScript { dir: tempfile::tempdir()?, port: free_port()?, secret: None };
     script.run_ok(&["up", "3"])?;
-    ensure!(script.run_ok(&["status"])?.matches(": running").count() == 3, "all three run");
+    ensure!(script.run_ok(&["status"])?.matches(": running").count() == 3, "all three should be running");
     script.run_ok(&["up"])?;
     script.run_ok(&["stop", "2"])?;
-    ensure!(script.run_ok(&["status"])?.contains("node 2: stopped"), "node 2 is frozen");
+    ensure!(script.run_ok(&["status"])?.contains("node 2: stopped"), "node 2 should be stopped");
     script.run_ok(&["cont", "2"])?;
     script.run_ok(&["kill", "3"])?;
-    ensure!(script.run_ok(&["status"])?.contains("node 3: down"), "node 3 is dead");
+    ensure!(script.run_ok(&["status"])?.contains("node 3: down"), "node 3 should be down");
     let again = script.run(&["kill", "3"])?;
     let stderr = String::from_utf8_lossy(&again.stderr).into_owned();
     ensure!(!again.status.success() && stderr.contains("node 3 is not running"), "{stderr}");
@@ -60,13 +60,13 @@ fn cluster_script_subcommands_control_local_cluster() -> Result<()> {
     script.run_ok(&["up"])?;
     ensure!(script.run_ok(&["logs", "3"])?.contains("node started"), "node 3 has a log");
     script.run_ok(&["wipe", "1"])?;
-    ensure!(!script.dir.path().join("c/node-1").exists(), "node 1 has no data");
+    ensure!(!script.dir.path().join("c/node-1").exists(), "node 1 still has data");
     let wrong = script.run(&["kill", "4"])?;
-    ensure!(wrong.status.code() == Some(64), "there is no node 4: {:?}", wrong.status);
-    ensure!(script.run(&["frobnicate"])?.status.code() == Some(64), "an unknown verb is a usage error");
+    ensure!(wrong.status.code() == Some(64), "node 4 should be a usage error: {:?}", wrong.status);
+    ensure!(script.run(&["frobnicate"])?.status.code() == Some(64), "an unknown subcommand is a usage error");
     script.run_ok(&["down"])?;
     let status = script.run(&["status"])?;
-    let text = String::from_utf8(status.stdout).context("status is text")?;
+    let text = String::from_utf8(status.stdout).context("invalid UTF-8")?;
     ensure!(text.matches(": down").count() == 3, "{text}");
     Ok(())
 }
@@ -78,7 +78,7 @@ fn cluster_script_creates_secret_and_enables_tls() -> Result<()> {
     let script = ClusterScript { dir, port: free_port()?, secret };
     script.run_ok(&["up", "1"])?;
     let status = script.run(&["status"])?;
-    let text = String::from_utf8(status.stderr).context("status is text")?;
+    let text = String::from_utf8(status.stderr).context("invalid UTF-8")?;
     ensure!(text.contains("all connections are encrypted"), "{text}");
     Ok(())
 }

@@ -61,7 +61,7 @@ fn systemd_unit_is_valid() -> Result<()> {
     let Some((is_accepted, output)) = verify(&unit)? else { return Ok(()) };
     ensure!(is_accepted && output.is_empty(), "{output}");
     let with_typo = verify(&unit.replace("WatchdogSec", "WatchdogSecs"))?.map(|(_, output)| output);
-    ensure!(with_typo.is_some_and(|output| output.contains("WatchdogSecs")), "an unknown line is not noticed");
+    ensure!(with_typo.is_some_and(|output| output.contains("WatchdogSecs")), "an unknown key was not reported");
     Ok(())
 }
 
@@ -81,7 +81,7 @@ fn kubernetes_manifest_is_valid() -> Result<()> {
     let Some((is_accepted, output)) = validate(&text)? else { return Ok(()) };
     ensure!(is_accepted && output.matches("passed").count() == 5, "{output}");
     let with_typo = validate(&text.replace("podManagementPolicy", "podManagementPolice"))?;
-    ensure!(with_typo.is_some_and(|(is_accepted, _)| !is_accepted), "an unknown key is not noticed");
+    ensure!(with_typo.is_some_and(|(is_accepted, _)| !is_accepted), "an unknown key was accepted");
     Ok(())
 }
 
@@ -92,7 +92,7 @@ fn helm_chart_is_valid_and_renders_committed_manifest() -> Result<()> {
         run_if_installed(Command::new(chart).env("LEASEHOLD_BIN", leasehold_binary()?), "the chart is not checked")?;
     let Some((has_passed, output)) = checked else { return Ok(()) };
     eprint!("{output}");
-    ensure!(has_passed, "it has failed");
+    ensure!(has_passed, "check failed");
     Ok(())
 }
 
@@ -107,7 +107,7 @@ fn image_tags_match_crate_version() -> Result<()> {
             images.iter().filter(|word| word.len() > "leasehold:".len()).all(|word| *word == image),
             "{path}: {images:?}"
         );
-        ensure!(images.contains(&image), "{path} does not name {image}");
+        ensure!(images.contains(&image), "{path} does not mention {image}");
     }
     Ok(())
 }
@@ -116,9 +116,9 @@ fn image_tags_match_crate_version() -> Result<()> {
 #[test]
 fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
     let text = fs::read_to_string(repo_root().join("deploy/container/compose.yaml"))?;
-    let (shared, services) = text.split_once("\nservices:\n").context("it has services")?;
-    ensure!(!shared.contains("build:") && services.matches("build:").count() == 1, "not once: {text}");
-    ensure!(shared.contains("\n  pull_policy: never\n"), "another image of that name would be pulled: {text}");
+    let (shared, services) = text.split_once("\nservices:\n").context("no services key")?;
+    ensure!(!shared.contains("build:") && services.matches("build:").count() == 1, "expected one build key: {text}");
+    ensure!(shared.contains("\n  pull_policy: never\n"), "an image with that name could be pulled: {text}");
     Ok(())
 }
 
@@ -132,6 +132,6 @@ fn pods_start_in_parallel_and_survive_rolling_replacement() -> Result<()> {
         return Ok(());
     };
     eprint!("{output}");
-    ensure!(has_passed && (output.contains("SKIPPED: ") || output.ends_with("done\n")), "it has failed");
+    ensure!(has_passed && (output.contains("SKIPPED: ") || output.ends_with("done\n")), "check failed");
     Ok(())
 }

@@ -55,7 +55,7 @@ fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
     let responses = Deserializer::from_str(&output).into_iter::<Value>().collect::<Result<Vec<_>, _>>()?;
     let [acquired, renewed, released] = &responses[..] else { anyhow::bail!("not three answers: {output}") };
     ensure!(acquired["state"] == "held" && renewed["state"] == "held" && released["released"] == true, "{output}");
-    ensure!(acquired["locks"] == renewed["locks"], "it is another lock: {output}");
+    ensure!(acquired["locks"] == renewed["locks"], "the locks differ: {output}");
     Ok(())
 }
 
@@ -67,7 +67,7 @@ fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
     for mut program in [python, typescript].into_iter().flatten() {
         let output = dev.run(&mut program)?;
         ensure!(output.starts_with("fencing token "), "{output}");
-        ensure!(dev.holder_token("orders").is_none(), "it is still held");
+        ensure!(dev.holder_token("orders").is_none(), "the lock is still held");
     }
     Ok(())
 }
@@ -76,7 +76,7 @@ fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
 fn readme_rust_snippet_matches_compiled_example() -> Result<()> {
     let example = std::fs::read_to_string(repo_root().join("crates/client/examples/first_lock.rs"))?;
     for line in block_after("In [Rust]")?.lines() {
-        ensure!(example.lines().any(|there| there.trim() == line), "first_lock.rs does not have {line:?}");
+        ensure!(example.lines().any(|there| there.trim() == line), "first_lock.rs lacks {line:?}");
     }
     Ok(())
 }
@@ -94,7 +94,7 @@ fn demo_command_prints_expected_steps() -> Result<()> {
     demo.stderr.take().context("a pipe")?.read_to_string(&mut output)?;
     ensure!(demo.wait()?.success(), "{output}");
     for step in ["kill -9", "still token", "bob, first in the queue", "caught up"] {
-        ensure!(output.contains(step), "{step:?} is missing in:\n{output}");
+        ensure!(output.contains(step), "{step:?} missing from:\n{output}");
     }
     Ok(())
 }

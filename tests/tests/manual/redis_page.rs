@@ -36,14 +36,14 @@ impl RedisDevNode {
             let Some(page) = words.next().and_then(|word| PAGE_PORTS.iter().find(|(_, name)| *name == word)) else {
                 continue;
             };
-            let address = words.next().context("an address")?.trim_start_matches("http://");
+            let address = words.next().context("no address")?.trim_start_matches("http://");
             let port = address.split(['/', ':']).nth(1).context("a port")?;
             dev.ports.push((page.0, port.to_owned()));
             if dev.ports.len() == PAGE_PORTS.len() {
                 break;
             }
         }
-        ensure!(dev.ports.len() == PAGE_PORTS.len(), "dev tells {:?} only", dev.ports);
+        ensure!(dev.ports.len() == PAGE_PORTS.len(), "dev printed only {:?}", dev.ports);
         Ok(dev)
     }
 
@@ -64,7 +64,7 @@ impl RedisDevNode {
         let client = self.ports.iter().find(|(page, _)| *page == "7400").context("a port")?;
         let output = command.env("LEASEHOLD_ENDPOINTS", format!("127.0.0.1:{}", client.1)).output()?;
         let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{lines}\nended with {}: {stderr}", output.status);
+        ensure!(output.status.success(), "{lines}\nexited with {}: {stderr}", output.status);
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
@@ -121,7 +121,7 @@ fn run_page(path: &str, blocks_min: usize) -> Result<()> {
         if !["sh", "python", "js"].contains(&language.as_str()) {
             continue;
         }
-        ensure!(next == "text", "what this prints is not shown:\n{lines}");
+        ensure!(next == "text", "no expected output follows:\n{lines}");
         let printed = dev.run(language, lines)?;
         ids.compare(&mask_client_ports(expected), &mask_client_ports(&printed))
             .with_context(|| format!("{path}: {lines}prints\n{printed}"))?;

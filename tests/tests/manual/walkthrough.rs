@@ -84,7 +84,7 @@ impl Shell {
     /// Waits for the next block to finish and returns its output.
     fn finish_block(&mut self) -> Result<String> {
         self.blocks_finished += 1;
-        ensure!(self.blocks_finished <= self.blocks_started, "the page shows output of commands that it has not shown");
+        ensure!(self.blocks_finished <= self.blocks_started, "the page shows output without a preceding command");
         let end = format!("end-of-block-{}", self.blocks_finished);
         let mut printed = String::new();
         loop {
@@ -92,7 +92,7 @@ impl Shell {
             let line = line.map_err(|_| anyhow!("nothing more came for {OUTPUT_TIMEOUT:?} after:\n{printed}"))?;
             if line == end {
                 // Remove the newline that `start_block` prints before the end marker.
-                ensure!(printed.pop().is_some(), "an empty line comes before the end");
+                ensure!(printed.pop().is_some(), "no blank line before the end marker");
                 return Ok(printed);
             }
             printed.push_str(&line);
@@ -232,7 +232,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
     let down = Command::new("bash").arg(script).arg("down").env("LEASEHOLD_LOCAL_DIR", &data).output();
     result?;
     down?;
-    ensure!(block_count >= blocks_min, "only {block_count} blocks of commands were found");
+    ensure!(block_count >= blocks_min, "only {block_count} command blocks found");
     if let Some(updates) = runner.updates {
         std::fs::write(&file, rewrite_page(&page, &updates))?;
     }

@@ -115,7 +115,7 @@ impl Panel {
         for (index, line) in series.iter().enumerate() {
             let color = COLORS[index % COLORS.len()];
             svg.polyline(line.points.iter().map(|(x, y)| (self.x(*x), self.y(*y))), color);
-            #[expect(clippy::cast_precision_loss, reason = "a picture has few lines")]
+            #[expect(clippy::cast_precision_loss, reason = "a plot has few lines")]
             let y = self.top + 12.0 + 16.0 * index as f64;
             let x = WIDTH - MARGIN_RIGHT + 10.0;
             svg.path(&format!("M{x:.1} {:.1}h16", y - 4.0), color, 3.0);

@@ -158,7 +158,7 @@ pub(crate) fn build_plot(plan: &RunPlan, stats: &Stats) -> Plot {
 }
 
 /// Returns the latency in milliseconds at each plotted percentile. The x value is the percentile's index.
-#[expect(clippy::cast_precision_loss, reason = "there are seven of them")]
+#[expect(clippy::cast_precision_loss, reason = "there are only seven values")]
 pub(crate) fn percentile_series(name: &str, histogram: &Histogram<u64>) -> Series {
     let point =
         |(at, percentile): (usize, &f64)| (at as f64, micros_to_millis(histogram.value_at_percentile(*percentile)));

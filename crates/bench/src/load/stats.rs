@@ -156,7 +156,7 @@ impl Stats {
     /// Returns the units completed per second, averaged over the window.
     pub(crate) fn throughput(&self) -> f64 {
         let seconds = self.window.map_or(0.0, |window| window.duration().as_secs_f64());
-        #[expect(clippy::cast_precision_loss, reason = "a count of work done in a run is far below 2^53")]
+        #[expect(clippy::cast_precision_loss, reason = "a run's operation count is far below 2^53")]
         if seconds > 0.0 { self.completed as f64 / seconds } else { 0.0 }
     }
 
@@ -217,7 +217,7 @@ mod tests {
         other.sessions_lost = 1;
         one.merge(&other);
         assert_eq!((one.completed(), one.sessions_lost, one.errors()["UNAVAILABLE"]), (5, 1, 2));
-        assert!(one.latencies()[&LatencyKind::Release].max() >= LATENCY_US_MAX / 2, "too long is the longest");
+        assert!(one.latencies()[&LatencyKind::Release].max() >= LATENCY_US_MAX / 2, "outliers are clamped");
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl Upgrade {
         };
         match self.give_up().await {
             Some(guard) => Err(NotUpgraded { guard, why }),
-            None => unreachable!("an attempt that failed leaves the shared lock"),
+            None => unreachable!("a failed upgrade keeps the shared lock"),
         }
     }
 }
@@ -144,7 +144,7 @@ pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, 
     };
     match conversion.take_core() {
         Some(core) => Err(NotDowngraded { guard: Guard::new(core), error }),
-        None => unreachable!("a conversion that failed leaves the lock"),
+        None => unreachable!("a failed conversion keeps the lock"),
     }
 }
 

@@ -163,7 +163,7 @@ impl Deref for ReentrantGuard {
     fn deref(&self) -> &Guard {
         match &self.shared.guard {
             Some(guard) => guard,
-            None => unreachable!("taken only by the last one's release"),
+            None => unreachable!("only the last release takes the guard"),
         }
     }
 }

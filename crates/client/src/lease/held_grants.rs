@@ -25,7 +25,7 @@ pub(crate) struct HeldGrants {
 
 impl HeldGrants {
     pub(crate) fn new(lease: Arc<HeldLease>, grants: Vec<GrantInfo>) -> Self {
-        assert!(!grants.is_empty(), "a grant of nothing");
+        assert!(!grants.is_empty(), "no grants given");
         let loss_token = lease.loss_token().child_token();
         Self { lease, grants, losses: Mutex::default(), loss_token }
     }

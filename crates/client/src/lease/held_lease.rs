@@ -202,7 +202,7 @@ mod tests {
         assert!(!lease.is_held(&clock));
         assert!(lease.loss_token().is_cancelled());
         lease.extend(clock.now().after(Duration::from_secs(5)));
-        assert!(!lease.is_held(&clock), "an answer after the loss revives nothing");
+        assert!(!lease.is_held(&clock), "a late response must not revive it");
         assert_eq!(lease.loss(), Some(Loss::Expired));
     }
 

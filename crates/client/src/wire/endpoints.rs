@@ -444,7 +444,7 @@ mod tests {
             let first = picked_index(&endpoints);
             endpoints.demote(first);
             let second = picked_index(&endpoints);
-            assert_ne!(second, first, "{start} is the first");
+            assert_ne!(second, first, "{start} was picked first");
             // A second failure at the same endpoint changes nothing.
             endpoints.demote(first);
             assert_eq!(picked_index(&endpoints), second);
@@ -496,8 +496,8 @@ mod tests {
         assert_eq!(discover(&endpoints, ["d:1"]), [3]);
         mark_connected(&endpoints, 0);
         endpoints.demote(0);
-        assert!(endpoints.is_none_available(), "others are tried");
-        assert_eq!(picked_index(&endpoints), 0, "it is used until one of them answers");
+        assert!(endpoints.is_none_available(), "no endpoint is available");
+        assert_eq!(picked_index(&endpoints), 0, "it is used until another one responds");
     }
 
     #[test]

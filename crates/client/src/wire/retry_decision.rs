@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn unavailable_is_retried_and_known_not_applied() {
-        let RetryDecision::Retry(retry) = decision_for(Code::Unavailable) else { panic!("must be sent again") };
+        let RetryDecision::Retry(retry) = decision_for(Code::Unavailable) else { panic!("should be retried") };
         assert!(!retry.outcome_unknown);
         assert_eq!(retry.retry_after, Duration::from_millis(7));
     }

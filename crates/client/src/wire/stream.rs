@@ -311,7 +311,7 @@ mod tests {
             stream.deliver(response_for(id));
             assert!(subscription.next().await.is_some());
         }
-        assert!(!stream.is_busy(), "nobody waits for what a watch says next");
+        assert!(!stream.is_busy(), "an idle watch is not a pending request");
         drop(subscription);
         assert_eq!(sent.recv().await.unwrap().operation, Some(operation::Operation::StopWatch(id)));
     }

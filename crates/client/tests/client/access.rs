@@ -36,13 +36,13 @@ async fn token_file_is_reloaded_when_old_token_is_rejected() {
     call.fail(Code::Unauthenticated, "TOKEN_UNKNOWN").await;
     match rejected.await.unwrap() {
         Err(error @ Error::Refused { .. }) => assert!(!error.is_retryable()),
-        other => panic!("the file has the same token: {other:?}"),
+        other => panic!("expected a rejection, got {other:?}"),
     }
 
     write_token(file.path(), &new);
     let granted = spawn_acquire();
     let (first, call) = cluster.next_acquire().await;
-    assert_eq!(call.token.as_deref(), Some(old.text()), "it is good as long as nobody says otherwise");
+    assert_eq!(call.token.as_deref(), Some(old.text()), "the old token is used until it is rejected");
     call.fail(Code::Unauthenticated, "TOKEN_UNKNOWN").await;
     let (retry, call) = cluster.next_acquire().await;
     assert_eq!(call.token.as_deref(), Some(new.text()));
@@ -63,7 +63,7 @@ async fn guard_expires_at_local_deadline_when_renewals_are_denied() {
     cluster.next_renew().await.1.fail(Code::Unauthenticated, "TOKEN_UNKNOWN").await;
     time.advance(Duration::from_secs(10));
     cluster.next_renew().await.1.fail(Code::Unauthenticated, "TOKEN_UNKNOWN").await;
-    assert!(guard.is_held(), "the cluster gives it to nobody else yet");
+    assert!(guard.is_held(), "the lease has not expired yet");
     time.advance(Duration::from_millis(9_940));
     assert_eq!(guard.lost().await, Loss::Expired);
 }

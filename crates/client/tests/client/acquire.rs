@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn expect_acquired(acquisition: Result<Acquisition, Error>) -> leasehold_client::Acquired {
     match acquisition {
         Ok(Acquisition::Acquired(acquired)) => acquired,
-        other => panic!("an acquired lock was expected: {other:?}"),
+        other => panic!("expected an acquired lock, got {other:?}"),
     }
 }
 

@@ -17,7 +17,7 @@ async fn acquire_of_the_same_lock_waits_for_the_release_across_reconnects() {
 
     let other = tokio::spawn(client.lock("b").try_acquire());
     let (request, call) = cluster.next_acquire().await;
-    assert_eq!(request.locks[0].name, "b", "only other locks may be requested yet");
+    assert_eq!(request.locks[0].name, "b", "only other locks may be requested now");
     call.reply_granted(8, 30_000, false).await;
     let _other = other.await.unwrap().unwrap();
 

@@ -44,7 +44,7 @@ async fn upgrade_replaces_grant_and_token() {
     let forced = v1::WatchEvent { r#type: v1::EventType::ForceReleased.into(), token: 2, ..Default::default() };
     watch.send_event(30, forced).await;
     assert!(matches!(exclusive.lost().await, Loss::Ended { reason: Some(LossReason::Forced), .. }));
-    assert!(lost.is_cancelled(), "what began under the shared lock hears of it");
+    assert!(lost.is_cancelled(), "the shared guard's loss signal also fires");
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn downgrade_replaces_grant_and_token() {
     assert_eq!((shared.name(), shared.token()), ("b", Token(6)));
     let releasing = tokio::spawn(shared.release());
     let (release, call) = cluster.next_release().await;
-    assert_eq!(release.token, 6, "the token that it replaced is nobody's");
+    assert_eq!(release.token, 6, "the new token is released");
     call.reply_released(true, LossReason::Unspecified).await;
     assert!(releasing.await.unwrap().unwrap().released);
 }
@@ -108,7 +108,7 @@ async fn dropped_upgrade_attempt_keeps_shared_lock() {
     assert_eq!((first.request_id, first.attempt), (request.request_id, 1));
     call.break_stream().await;
     let (second, call) = cluster.next_cancel().await;
-    assert_eq!(second, first, "repeated until it is answered");
+    assert_eq!(second, first, "retried until it succeeds");
     call.reply_cancelled().await;
     let shared = giving_up.await.unwrap().unwrap();
     assert!(shared.is_held());

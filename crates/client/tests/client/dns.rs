@@ -52,7 +52,7 @@ async fn client_skips_stale_address_of_foreign_cluster() {
     host.current_address.lock().unwrap().clone_from(&cluster.endpoints[1]);
     call.break_stream().await;
     let (_, call) = cluster.next_release().await;
-    assert_eq!(call.node, 2, "node 1 is of another cluster");
+    assert_eq!(call.node, 2, "node 1 is a foreign node");
     call.reply_released(true, leasehold_proto::v1::LossReason::Unspecified).await;
     assert!(releasing.await.unwrap().unwrap().released);
 }

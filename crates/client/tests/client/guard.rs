@@ -222,7 +222,7 @@ async fn try_lock_waits_for_release_of_own_dropped_guard() {
             call.reply_acquire_result(v1::acquire_response::Result::Held(held)).await;
         }
     }
-    release.expect("it is given back").reply_released(true, LossReason::Unspecified).await;
+    release.expect("expected a release").reply_released(true, LossReason::Unspecified).await;
     let (_, call) = cluster.next_acquire().await;
     call.reply_granted(8, 30_000, false).await;
     assert!(matches!(acquiring.await.unwrap().unwrap(), TryAcquire::Acquired(guard) if guard.token() == Token(8)));
@@ -238,8 +238,8 @@ async fn shutdown_closes_leases_of_own_lease_locks() {
         _ => None,
     };
     let (closed, call) = cluster.next_matching(match_close).await;
-    assert_eq!((&*closed, guard.is_held()), ("7", false), "its guard hears of it first");
+    assert_eq!((&*closed, guard.is_held()), ("7", false), "the guard is invalidated first");
     call.reply(Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 1 })).await;
-    assert!(shutdown.await.unwrap(), "all of it was answered");
+    assert!(shutdown.await.unwrap(), "all requests completed");
     drop(guard);
 }

@@ -1,5 +1,5 @@
 //! Tests of the client against scripted fake nodes.
-#![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod access;
 mod acquire;

@@ -35,7 +35,7 @@ async fn all_locks_of_client_share_default_session() {
             }
             Operation::Acquire(acquire) => {
                 assert_eq!((acquire.session.as_str(), acquire.ttl_ms), (open.session.as_str(), 0));
-                assert_eq!(acquire.owner, "", "the session's owner");
+                assert_eq!(acquire.owner, "", "uses the session's owner");
                 acquires += 1;
                 call.reply_granted(acquires, 30_000, false).await;
             }
@@ -66,7 +66,7 @@ async fn single_renewal_extends_all_locks_after_one_third_of_ttl() {
     let (renewal, call) = cluster.next_renew().await;
     assert_eq!(renewal.leases.len(), 1);
     assert_eq!(renewal.leases[0].lease, guards[0].lease().as_str());
-    assert_eq!(renewal.leases[0].ttl_ms, 30_000, "whatever somebody else renewed it for");
+    assert_eq!(renewal.leases[0].ttl_ms, 30_000, "renews with its own TTL");
     let before = third.deadline_left();
     call.reply_renewed(30_000).await;
     // The deadline is measured from the send time of the renewal, minus the drift margin.

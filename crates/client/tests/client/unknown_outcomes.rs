@@ -15,7 +15,7 @@ const REJECTIONS: [(Code, &str); 3] = [
 fn assert_outcome_unknown<T: std::fmt::Debug>(result: Result<T, Error>, reason: &str) {
     let Err(Error::FateUnknown { message }) = &result else { panic!("{result:?}") };
     assert!(message.contains(reason), "{message}");
-    assert!(!message.contains("in words"), "a node's message is true only of its own attempt: {message}");
+    assert!(!message.contains("in words"), "a node's message applies to one attempt only: {message}");
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ async fn watch_revision_advances_only_after_last_event_of_revision() {
     next_item(&mut watch).await;
     cluster.next_watch().await.send_events(20, [granted_event(1), granted_event(2)]).await;
     next_item(&mut watch).await;
-    assert_eq!(watch.revision(), Some(revision_at(10)), "to go on after 20 would skip the second one");
+    assert_eq!(watch.revision(), Some(revision_at(10)), "resuming after 20 would skip the second event");
     next_item(&mut watch).await;
     assert_eq!(watch.revision(), Some(revision_at(20)));
 }

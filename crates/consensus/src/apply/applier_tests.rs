@@ -99,7 +99,7 @@ async fn commit_delay_during_outage_does_not_advance_log_time() {
         fixture.advance_ms(100);
         stamps.push(fixture.stamp());
     }
-    assert_eq!(stamps.last(), Some(&LogTime(500)), "without a quorum it stands");
+    assert_eq!(stamps.last(), Some(&LogTime(500)), "time stops without a quorum");
     fixture.advance_ms(30_000);
     for at in stamps {
         fixture.apply_stamped(at);

@@ -112,7 +112,7 @@ mod tests {
     /// Returns the next request's commit index, entry count and delay.
     #[expect(
         clippy::disallowed_methods,
-        reason = "the time of the test, which stands still while there is something to do"
+        reason = "uses the test's paused clock, which advances only when all tasks are idle"
     )]
     async fn next(
         requests: &mut (impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin),

@@ -196,7 +196,7 @@ mod tests {
         {
             let (last, next) = stamps_across_outage(stamped_at_ms, recovered_at_ms);
             assert!(last <= LogTime(5_500) && next <= LogTime(5_550), "{stamped_at_ms:?}: {last}, then {next}");
-            assert!(next >= LogTime(5_548), "it goes on from there: {next}");
+            assert!(next >= LogTime(5_548), "log time should resume: {next}");
         }
     }
 
@@ -235,7 +235,7 @@ mod tests {
                 last_contact_ms = ms;
             }
             let (stamp, _) = clock.stamp(applied, real_time, true).unwrap();
-            assert!(stamp >= applied, "it went back from {applied} to {stamp}");
+            assert!(stamp >= applied, "time went back from {applied} to {stamp}");
             for (then, before) in &stamps {
                 assert!(stamp.0 <= before + (ms - then) + 1, "{before} at {then} ms, {stamp} at {ms} ms");
             }

@@ -208,7 +208,7 @@ mod tests {
         assert!(!is_ready(purgeable.as_mut()));
         transfers.record_matching(RaftId(2), 70);
         assert!(is_ready(purgeable));
-        assert!(is_ready(pin!(transfers.wait_until_purgeable(90))), "it is a peer like the others from now on");
+        assert!(is_ready(pin!(transfers.wait_until_purgeable(90))), "a caught-up peer no longer blocks purging");
     }
 
     #[tokio::test(start_paused = true)]
@@ -221,7 +221,7 @@ mod tests {
         assert!(is_ready(pin!(transfers.wait_until_purgeable(19_000))));
         transfers.begin().complete(RaftId(2), 19_000);
         transfers.clear();
-        assert!(is_ready(pin!(transfers.wait_until_purgeable(20_000))), "others lead");
+        assert!(is_ready(pin!(transfers.wait_until_purgeable(20_000))), "no longer the leader");
     }
 
     #[tokio::test(start_paused = true)]
@@ -279,11 +279,11 @@ mod tests {
                 && transfers.has_repeated_transfer()
                 && !transfers.needs_snapshot(RaftId(2), 60)
         );
-        assert!(transfers.needs_snapshot(RaftId(3), 60), "only for that one");
+        assert!(transfers.needs_snapshot(RaftId(3), 60), "other peers still need one");
         transfers.set_retain_from(61);
         assert!(is_ready(purgeable) && transfers.needs_snapshot(RaftId(2), 60));
         transfers.begin().complete(RaftId(2), 80);
         transfers.record_matching(RaftId(2), 2 * RETAINED_ENTRIES_MAX);
-        assert!(!transfers.has_repeated_transfer(), "it has caught up");
+        assert!(!transfers.has_repeated_transfer(), "the peer caught up");
     }
 }

@@ -52,8 +52,7 @@ async fn recovery_uses_checkpoint_within_log() {
 #[tokio::test]
 async fn checkpoint_before_purge_point_is_not_used() {
     let (_temp_dir, dir) = prepare_data_dir(8, 9, 5).await;
-    let error =
-        recover(&dir, Storage::files(), LEVEL_MAX).await.err().expect("nothing is left to go on from").to_string();
+    let error = recover(&dir, Storage::files(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
     assert!(error.contains("begins after entry 7"), "{error}");
     SnapshotFile::write_state(&dir.snapshots(), &mut applied_through(8)).unwrap();
     let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
@@ -141,7 +140,7 @@ async fn state_ahead_of_log_needs_no_new_snapshot_with_multiple_voters() {
         assert_eq!(recovered.log.last(), Some(id(log_purged.max(9))));
         let (reported, membership) = recovered.state_ahead.reported_applied().unwrap();
         assert_eq!((reported, membership.membership().voter_ids().count()), (Some(id(snapshot)), 3));
-        assert_eq!(std::fs::read_dir(dir.snapshots()).unwrap().count(), 1, "there may be no room for another one");
+        assert_eq!(std::fs::read_dir(dir.snapshots()).unwrap().count(), 1, "a second snapshot might not fit on disk");
     }
 }
 
@@ -172,8 +171,7 @@ async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
     std::fs::remove_dir_all(dir.snapshots()).unwrap();
     let rows = dir.checkpoint().join("db");
     std::fs::write(&rows, b"this is no database, this is garbage of a length that looks like something").unwrap();
-    let error =
-        recover(&dir, Storage::files(), LEVEL_MAX).await.err().expect("nothing is left to go on from").to_string();
+    let error = recover(&dir, Storage::files(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
     assert!(error.contains(dir.checkpoint().to_str().unwrap()) && error.contains("left unchanged"), "{error}");
     assert!(std::fs::read(&rows).unwrap().starts_with(b"this is no database"));
 }
@@ -183,7 +181,7 @@ async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
 async fn interrupted_checkpoint_replacement_is_rebuilt_from_log() {
     let (_temp_dir, dir) = prepare_data_dir(0, 9, 5).await;
     let store = Checkpoint::open(&dir.checkpoint()).unwrap();
-    let rows = std::iter::once((b"a".to_vec(), Vec::new())).chain(std::iter::from_fn(|| panic!("cut off")));
+    let rows = std::iter::once((b"a".to_vec(), Vec::new())).chain(std::iter::from_fn(|| panic!("simulated crash")));
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| store.replace(rows))).unwrap_err();
     assert!(store.is_replacing());
     store.flush().unwrap();

@@ -293,7 +293,7 @@ mod tests {
         let nodes = BTreeSet::from([1, 2]);
         let check = |listed: &[u64]| check_lists_other_node(1, listed, &nodes, "2=10.0.0.2:7401");
         assert!(check(&[1]).unwrap_err().contains("add 2=10.0.0.2:7401 to its --peers"));
-        assert!(check(&[1, 7]).is_err(), "node 7 is not of this cluster");
+        assert!(check(&[1, 7]).is_err(), "node 7 is a foreign node");
         assert_eq!(check(&[1, 2]), Ok(()));
     }
 }

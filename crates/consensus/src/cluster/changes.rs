@@ -211,7 +211,7 @@ mod tests {
                 changes.changed().await.unwrap();
             }
         };
-        tokio::time::timeout(TEST_TIMEOUT, finished).await.expect("it is finished");
+        tokio::time::timeout(TEST_TIMEOUT, finished).await.expect("the change should finish");
         node.shutdown().await;
     }
 

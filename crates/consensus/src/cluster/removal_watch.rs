@@ -156,7 +156,7 @@ mod tests {
         assert!(is_removed(&[report(1, 20, &new), report(2, 20, &new)]));
         assert!(is_removed(&[report(1, 20, &new), report(30, 25, &new)]));
         assert!(!is_removed(&[report(1, 20, &new)]), "one node may be wrong");
-        assert!(!is_removed(&[report(1, 20, &new), report(4, 20, &new)]), "node 4 has no say");
+        assert!(!is_removed(&[report(1, 20, &new), report(4, 20, &new)]), "node 4 is not a voter");
         assert!(!is_removed(&[]));
     }
 
@@ -165,7 +165,7 @@ mod tests {
         let before = [1, 2];
         assert_eq!(replacement_voters(RaftId(3), 10, &[report(1, 10, &before), report(2, 9, &before)]), None);
         let readded = [report(1, 20, &before), report(2, 20, &before), report(4, 30, &[1, 2, 3, 4])];
-        assert_eq!(replacement_voters(RaftId(3), 10, &readded), None, "the newest one names it");
+        assert_eq!(replacement_voters(RaftId(3), 10, &readded), None, "the newest membership includes it");
     }
 
     #[test]

@@ -149,10 +149,10 @@ mod tests {
     fn successive_clusters_get_disjoint_counter_ranges() {
         let second = EARLIEST_VALID_TIME.as_secs() + 7;
         let at = |nanos| counter_start_from_clock(Duration::new(second, nanos)).unwrap();
-        assert_eq!(at(0), second << 20, "where clusters of earlier builds started in that second");
+        assert_eq!(at(0), second << 20, "matches the start value of earlier builds");
         // Killing and restarting a node takes longer than a millisecond.
         assert!(at(1_000_000) >= at(0) + 1_000 && at(999_999_999) > at(998_999_999));
-        assert!(at(999_999_999) < (second + 1) << 20, "not above a cluster that is founded in the next one");
+        assert!(at(999_999_999) < (second + 1) << 20, "stays below the next second's range");
         let (converted, real) = (counter_to_time(at(999_999_999)), Duration::new(second, 999_999_999));
         assert!(converted <= real && real - converted < Duration::from_micros(1), "{converted:?}");
     }
@@ -186,13 +186,13 @@ mod tests {
         assert_eq!(error, ClockBehindError::Backup { seconds: 3 });
         assert!(error.to_string().contains("3 s behind the backup's timestamp"), "{error}");
         let Ok(Operation::Refound(restored)) = command.operation(ClusterId(5), Duration::from_secs(time), 3) else {
-            panic!("it takes the place of a lost cluster")
+            panic!("not a restore")
         };
-        assert_eq!(restored.quiet_ms, 86_400_000 + 172_800, "a day, and what clocks may drift");
+        assert_eq!(restored.quiet_ms, 86_400_000 + 172_800, "one day plus clock drift");
         let Ok(Operation::Refound(ahead)) = command.operation(ClusterId(5), Duration::from_secs(time + 9), 4) else {
             panic!("not a restore")
         };
-        assert_eq!(ahead.found.counter_start, next_number + (10 << 20), "the offset is not left to the opening");
+        assert_eq!(ahead.found.counter_start, next_number + (10 << 20), "the offset is applied at bootstrap");
         assert_eq!((restored.found.limits.leases_max, restored.replaced.len()), (7, 1));
     }
 

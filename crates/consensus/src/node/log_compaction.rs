@@ -137,7 +137,7 @@ mod tests {
         let log = &node.instance.log;
         eventually("it is shortened", || log.purge_point_for_size(512 << 10).is_none() && log.purged().is_some()).await;
         let kept = log.last().unwrap().index - log.purged().unwrap().index;
-        assert!((50..900).contains(&kept), "the last {kept} are kept, for those who lag a little");
+        assert!((50..900).contains(&kept), "the last {kept} are kept for lagging followers");
     }
 
     /// All nodes have the same log, so their disks would fill up at the same entry.

@@ -467,7 +467,7 @@ mod tests {
         assert!(matches!(&error, ReadError::NotReady { reason } if reason.contains("catching up")), "{error}");
         let mut read = std::pin::pin!(node.read_barrier(deadline_after(TEST_TIMEOUT)));
         let result = tokio::time::timeout(3 * leader_wait_max, read.as_mut()).await;
-        assert!(result.is_err(), "it has more time: {result:?}");
+        assert!(result.is_err(), "should still wait: {result:?}");
         node.instance.published.applied.send_replace(applied);
         read.await.unwrap();
         node.shutdown().await;
@@ -476,7 +476,7 @@ mod tests {
     fn assert_send<T: Send>(_: T) {}
 
     /// Servers move these futures between threads.
-    #[expect(dead_code, reason = "it is enough that this compiles")]
+    #[expect(dead_code, reason = "only needs to compile")]
     fn node_futures_are_send(node: &Node, operation: Operation, at: Instant) {
         assert_send(node.submit(operation, at));
         assert_send(node.read_barrier(at));

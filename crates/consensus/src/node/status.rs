@@ -293,7 +293,7 @@ mod tests {
         );
         let at = |applied: [u64; 3]| applied.map(|applied| NodeState { applied, ..test_node(applied, true) });
         let cases = [[9, 9, 9], [9, 8, 9], [9, 8, 8]].map(|applied| failures_tolerated(&at(applied), 9));
-        assert_eq!(cases, [Some(1), Some(0), Some(0)], "who lags has failed already");
+        assert_eq!(cases, [Some(1), Some(0), Some(0)], "a lagging node counts as failed");
         assert_eq!(advice(&members(&[true; 3]), false, None), None);
         let even = advice(&members(&[true; 4]), false, None).unwrap();
         assert!(even.contains("4 nodes tolerate no more failures than 3"), "{even}");

@@ -98,7 +98,7 @@ impl<T: Send + 'static> Submissions<T> {
         let sequence = self.in_flight.push(SentCommand { tag, command: command.clone(), deadline, leader });
         let reply = || Reply::Pipelined(ResultSender::new(sequence, Arc::clone(&self.channel)));
         if !instance.send(leader, &command, reply) {
-            let sent = self.take(sequence).expect("it was put there just now");
+            let sent = self.take(sequence).expect("it was just inserted");
             return self.resend(sent, false, true);
         }
         if self.in_flight.len == 1 || deadline < self.deadline_timer.deadline() {
@@ -232,7 +232,7 @@ mod tests {
         let mut window = SendWindow::default();
         let sequences = ['a', 'b', 'c', 'd'].map(|tag| window.push(sent(tag)));
         assert_eq!(window.take(sequences[1]).map(|sent| sent.tag), Some('b'));
-        assert_eq!((window.first_sequence, window.len), (sequences[0], 3), "an earlier one is under way");
+        assert_eq!((window.first_sequence, window.len), (sequences[0], 3), "an earlier one is in flight");
         assert!(window.take(sequences[1]).is_none());
         assert_eq!(window.take(sequences[0]).map(|sent| sent.tag), Some('a'));
         assert_eq!((window.first_sequence, window.len), (sequences[2], 2));

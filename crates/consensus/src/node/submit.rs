@@ -106,7 +106,7 @@ impl Node {
 
 /// Reverses [`RaftInstance::encode`]. Only denials need this, so other commands do not pay for keeping the operation.
 fn decode(command: &Bytes) -> (Option<Principal>, Operation) {
-    let command = codec::decode_command(command).expect("this node has encoded the command");
+    let command = codec::decode_command(command).expect("this node encoded the command");
     (command.principal.as_deref().and_then(Principal::from_text), command.operation)
 }
 
@@ -310,13 +310,13 @@ mod tests {
         node.submit(open(1), deadline_after(TEST_TIMEOUT)).await.unwrap();
         let mut applied = node.applied();
         let time_advanced = applied.wait_for(|_| node.state().now() > LogTime(0));
-        tokio::time::timeout(TEST_TIMEOUT, time_advanced).await.expect("time goes on").unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, time_advanced).await.expect("log time should advance").unwrap();
         let late = codec::encode_command(&Command { principal: None, not_after: Some(LogTime(0)), operation: open(2) });
         let result_for =
             |maybe_applied| node.instance.submit_encoded(&late, deadline_after(TEST_TIMEOUT), maybe_applied, false);
         assert_eq!(result_for(false).await, Err(SubmitError::StaleDeadline));
-        assert_eq!(result_for(true).await, Err(SubmitError::OutcomeUnknown), "an earlier send may have been in time");
-        assert!(node.state().session(LeaseId(2 << 64 | 1)).is_none(), "nothing was done");
+        assert_eq!(result_for(true).await, Err(SubmitError::OutcomeUnknown), "an earlier send may have been applied");
+        assert!(node.state().session(LeaseId(2 << 64 | 1)).is_none(), "nothing was applied");
         node.shutdown().await;
     }
 
@@ -347,7 +347,7 @@ mod tests {
         assert_eq!(
             node.instance.interpret_outcome(&Bytes::new(), rejection.clone(), now),
             Ok(rejection),
-            "its call is over"
+            "its deadline passed"
         );
         assert_eq!(node.instance.reported_time.load(Ordering::Acquire), 70_000);
         let command = codec::decode_command(&node.instance.encode(None, open(1), now).unwrap()).unwrap();

@@ -172,7 +172,7 @@ mod tests {
         let members = [member(1, 5_000), member(2, 4_800), member(3, 4_900)];
         assert_eq!(choose_successor(None, 1, &members), Ok(3));
         assert_eq!(choose_successor(Some(2), 1, &members), Ok(2));
-        assert_eq!(choose_successor(Some(1), 1, &members), Ok(1), "it leads already");
+        assert_eq!(choose_successor(Some(1), 1, &members), Ok(1), "already the leader");
         assert_eq!(choose_successor(Some(1), 1, &members[..1]), Ok(1));
     }
 

@@ -35,7 +35,7 @@ impl HeartbeatStream {
     pub(crate) async fn open(link: &PeerLink, first: AppendEntriesRequest<TypeConfig>) -> Rpc<Self> {
         let sent_at = histogram::now();
         let (requests, receiver) = mpsc::channel(1);
-        requests.try_send(first).expect("there is room for one");
+        requests.try_send(first).expect("the channel has room");
         let tracker = AppendTracker::new(link.stats(), APPEND_TIMEOUT);
         let responses =
             link.open_append(tracker.track_requests(ReceiverStream::new(receiver), Arc::clone(&link.network))).await?;

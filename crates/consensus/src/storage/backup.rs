@@ -218,7 +218,7 @@ impl Backup {
             access: self.access.iter().cloned().map(SavedPrincipal::from_entry).collect(),
             access_required: self.access_required,
         };
-        let content = toml::to_string(&content).expect("numbers below 2^63, texts and maps of them are TOML");
+        let content = toml::to_string(&content).expect("strings, maps and numbers below 2^63 are valid TOML");
         let text = format!("{HEADER_PREFIX}: contains limits and principals, but no locks\n\n{}", content.trim_end());
         format!("{text}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(text.as_bytes()))
     }
@@ -357,16 +357,16 @@ mod tests {
         ] {
             assert!(text.contains(expected), "{expected} in {text}");
         }
-        assert_eq!(backup().ttl_max(), Duration::from_secs(172_800), "of the namespace");
+        assert_eq!(backup().ttl_max(), Duration::from_secs(172_800), "the namespace limit");
         let older = Backup { longest_lease_ms: 259_200_000, ..backup() };
-        assert_eq!(older.ttl_max(), Duration::from_secs(259_200), "of a lease that is older than the limits");
+        assert_eq!(older.ttl_max(), Duration::from_secs(259_200), "a lease that predates the limits");
         // A backup without principals has no access section, like one from a build without access control.
         let none = Backup { access: Vec::new(), access_required: false, ..backup() };
         assert!(!none.to_text().contains("access"));
         assert_eq!(Backup::parse(&none.to_text()), Ok(none));
         let lost = backup().lost_clusters();
         assert_eq!(lost.iter().map(|one| one.cluster.0).collect::<Vec<_>>(), [9, 0x5f]);
-        assert_eq!(lost[1].addresses, ["10.0.0.1:7401", "[::1]:7401", "10.0.0.9:7401"], "wherever its nodes went");
+        assert_eq!(lost[1].addresses, ["10.0.0.1:7401", "[::1]:7401", "10.0.0.9:7401"], "all known addresses");
     }
 
     #[test]

@@ -36,7 +36,7 @@ mod tests {
         let random = 0xfedc_ba98_7654_3210;
         let incarnation = with_date(random, at);
         assert_eq!(date_of(incarnation, at).as_deref(), Some("2027-01-15"));
-        assert_eq!(RaftId::joined(3, incarnation), RaftId::joined(3, random), "its id stays the same");
+        assert_eq!(RaftId::joined(3, incarnation), RaftId::joined(3, random), "the id is unchanged");
     }
 
     #[test]

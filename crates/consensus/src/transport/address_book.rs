@@ -261,7 +261,7 @@ mod tests {
         let book = AddressBook::new("here:1".to_owned(), BTreeMap::from([(3, "listed:1".to_owned())]), Vec::new());
         let member = Member { peer_address: "recorded:1".to_owned(), ..Member::default() };
         let joined = crate::types::RaftId::joined(3, 1 << 40);
-        assert_eq!(book.address(joined, &member), "listed:1", "the settings name the node, whatever its folder");
+        assert_eq!(book.address(joined, &member), "listed:1", "configured addresses are by node number");
         assert_eq!(book.address(RaftId(4), &member), "recorded:1");
         book.record_advertised(RaftId(4), Some("said:1"));
         book.record_advertised(joined, Some("said:1"));
@@ -273,7 +273,11 @@ mod tests {
         assert!(!book.is_suspect(joined));
         assert_eq!(book.candidates(joined, &member), ["said:1", "listed:1", "recorded:1"]);
         let elsewhere = ["listed:1", "recorded:1"].map(str::to_owned);
-        assert_eq!(book.unreached_addresses(&[(joined, member)]), BTreeSet::from(elsewhere), "nor at its own");
+        assert_eq!(
+            book.unreached_addresses(&[(joined, member)]),
+            BTreeSet::from(elsewhere),
+            "excludes the verified address"
+        );
         book.update_reachability(joined, Some("said:1: another secret".to_owned()));
         assert_eq!(book.unreachable_reasons(|_| false), ["node 3 at said:1: another secret"]);
         assert!(book.unreachable_reasons(|id| id == joined).is_empty());

@@ -267,14 +267,14 @@ mod tests {
         assert_eq!(estimated_day(&[1_005, wrong, 1_004]), Some(1_005));
         assert_eq!(estimated_day(&[1_005, wrong, 1_000 + 5 * YEAR]), Some(1_005));
         assert_eq!(estimated_day(&[wrong]), None, "a single node");
-        assert_eq!(estimated_day(&[wrong, 0]), None, "the other one has lost its time");
+        assert_eq!(estimated_day(&[wrong, 0]), None, "the other clock was reset");
     }
 
     #[test]
     fn lagging_clock_does_not_lower_estimate() {
-        assert_eq!(estimated_day(&[1_005, 0]), Some(1_005), "it begins in 1970 after each start");
-        assert_eq!(estimated_day(&[1_005, 990]), Some(1_005), "it is that of an old snapshot");
-        assert_eq!(estimated_day(&[999]), Some(999), "the last leader had a clock that is a little ahead");
+        assert_eq!(estimated_day(&[1_005, 0]), Some(1_005), "a clock reset to 1970 on boot");
+        assert_eq!(estimated_day(&[1_005, 990]), Some(1_005), "a clock from an old snapshot");
+        assert_eq!(estimated_day(&[999]), Some(999), "the last leader's clock was slightly ahead");
     }
 
     #[test]
@@ -360,7 +360,7 @@ mod tests {
         corrected.time.0.lock().1 = time(1_002);
         assert_eq!(corrected.estimated_day(), None);
         corrected.record_reading(RaftId(2), 1_002);
-        assert_eq!(corrected.estimated_day(), Some(1_002), "two clocks that agree need no third");
+        assert_eq!(corrected.estimated_day(), Some(1_002), "two agreeing clocks are enough");
     }
 
     #[tokio::test]

@@ -35,7 +35,7 @@ async fn bootstrap_waits_while_clock_is_before_build_time() {
     wipe_and_restart(&mut cluster).await;
     match cluster.running[&1].readiness() {
         Readiness::NotReady(reason) => assert!(reason.contains("clock") && reason.contains("days behind"), "{reason}"),
-        other => panic!("founded in 1970: {other:?}"),
+        other => panic!("bootstrapped in 1970: {other:?}"),
     }
     assert!(cluster.running[&1].state().cluster().is_none());
     cluster.skew_clock(1, 0);
@@ -43,7 +43,7 @@ async fn bootstrap_waits_while_clock_is_before_build_time() {
         cluster.leader().await;
         cluster.grant(1, "a").await
     });
-    assert!(after.await.expect("it is founded then") > before);
+    assert!(after.await.expect("should bootstrap") > before);
 }
 
 /// Node 1 bootstraps the cluster, and is usually the first leader.

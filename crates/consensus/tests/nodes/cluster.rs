@@ -178,10 +178,10 @@ impl Cluster {
         let token = self.grant(via, name).await;
         let now_s = Clock::system().unix().as_secs();
         let is_now = |unix_s: u64| unix_s.abs_diff(now_s) < SKEW_S.unsigned_abs() / 2;
-        assert!(is_now(token.0 >> 20), "{name}: the token is from {}, at {now_s}", token.0 >> 20);
+        assert!(is_now(token.0 >> 20), "{name}: token time is {}, now is {now_s}", token.0 >> 20);
         // The term of a cluster's first leader contains no timestamp.
         let term_s = (self.running[&via].state().applied().unwrap().leader.term >> 20) / 1_000;
-        assert!(term_s == 0 || is_now(term_s), "{name}: the term is from {term_s}, at {now_s}");
+        assert!(term_s == 0 || is_now(term_s), "{name}: term time is {term_s}, now is {now_s}");
         token
     }
 
@@ -189,7 +189,7 @@ impl Cluster {
         let deadline = deadline_after(TIMEOUT);
         // On a busy machine, another node may win the election.
         while let Err(error) = self.running[&to].transfer_leader(Some(to), deadline).await {
-            assert!(deadline_after(Duration::ZERO) < deadline, "node {to} does not lead: {error}");
+            assert!(deadline_after(Duration::ZERO) < deadline, "node {to} is not leader: {error}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -292,7 +292,7 @@ impl Cluster {
     pub(crate) async fn wait_for_stop(&mut self, id: u64) -> StopReason {
         let node = self.running.remove(&id).unwrap();
         let reason = tokio::time::timeout(TIMEOUT, node.stopped()).await;
-        let reason = reason.unwrap_or_else(|_| panic!("node {id} goes on: {:?}", node.readiness()));
+        let reason = reason.unwrap_or_else(|_| panic!("node {id} did not stop: {:?}", node.readiness()));
         node.shutdown().await;
         reason
     }
@@ -301,7 +301,7 @@ impl Cluster {
         let node = self.running.values().next().unwrap();
         let mut leader_watch = node.leader();
         let leader = tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_some)).await;
-        leader.expect("a leader in time").unwrap().unwrap()
+        leader.expect("no leader in time").unwrap().unwrap()
     }
 
     pub(crate) fn acquire_operation(&mut self, name: &str) -> Operation {
@@ -377,7 +377,7 @@ impl Cluster {
         let highest = self.running.values().map(applied_index).max().unwrap();
         let all = async {
             for node in self.running.values() {
-                node.applied().wait_for(|index| *index >= highest).await.expect("the node runs");
+                node.applied().wait_for(|index| *index >= highest).await.expect("the node stopped");
             }
         };
         tokio::time::timeout(Duration::from_secs(30), all).await.expect("all nodes catch up within 30 s");

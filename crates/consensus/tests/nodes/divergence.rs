@@ -23,7 +23,7 @@ fn corrupt_checkpoint(checkpoint: &Path) {
     let (at, row) = rows.iter_mut().find_map(|(_, value)| Some((find_owner(value)?, value))).unwrap();
     row[at] = b'j';
     let Err(RestoreError::HashMismatch { computed, recorded }) = StateMachine::from_rows(rows.clone()) else {
-        panic!("an altered row goes unnoticed");
+        panic!("an altered row went undetected");
     };
     let (old, new) = (recorded.to_le_bytes(), computed.to_le_bytes());
     let header = rows.iter_mut().find_map(|(_, value)| {
@@ -94,7 +94,7 @@ async fn diverged_node_stops_and_cannot_restart() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(TIMEOUT, again).await.expect("it compares itself with the other one");
+        tokio::time::timeout(TIMEOUT, again).await.expect("should compare with the other node");
         let other = node.divergence_stats().members[&leasehold_consensus::RaftId(3 - id)];
         assert!(other.agreed_index.is_some() && other.mismatch_index.is_none(), "{other:?}");
     }
@@ -138,7 +138,7 @@ async fn two_diverged_nodes_stop_serving_without_tiebreaker() {
         }
     })
     .await
-    .expect("one of them stops");
+    .expect("one node should stop");
     // The second node usually detects the divergence too. If the first one stops before being queried, the second keeps
     // running, but the cluster is unavailable until a third node breaks the tie.
     let second_stopped = tokio::time::timeout(COMPARISON_TIMEOUT, cluster.running[&second].stopped()).await.is_ok();
@@ -188,7 +188,7 @@ async fn wait_for_comparisons(cluster: &Cluster, more: u64) -> u64 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), enough).await.expect("it compares");
+        tokio::time::timeout(Duration::from_secs(60), enough).await.expect("too few comparisons");
         let comparisons = node.divergence_stats();
         assert_eq!(comparisons.mismatch_count, 0, "node {id}: {comparisons:?}");
         total += comparisons.comparison_count;
@@ -218,7 +218,7 @@ async fn restarts_and_snapshots_under_load_cause_no_divergence() {
         let offline = if turn % 2 == 0 { leader } else { leader % 3 + 1 };
         cluster.stop(offline).await;
         for load in loads.remove(&offline).unwrap() {
-            tokio::time::timeout(TIMEOUT, load).await.expect("calls to a stopped node end").unwrap();
+            tokio::time::timeout(TIMEOUT, load).await.expect("calls to a stopped node should end").unwrap();
         }
         total += wait_for_comparisons(&cluster, 3).await;
         cluster.restart(offline).await;

@@ -22,7 +22,9 @@ async fn acquire_many(cluster: &mut Cluster, prefix: &str) -> Vec<String> {
     let acquires: Vec<Operation> = names
         .iter()
         .map(|name| {
-            let Operation::Acquire(mut acquire) = cluster.acquire_operation(name) else { unreachable!("it is one") };
+            let Operation::Acquire(mut acquire) = cluster.acquire_operation(name) else {
+                unreachable!("not an acquire")
+            };
             acquire.lowest_unanswered = 1;
             acquire.lease = LeaseRequest::Own { ttl_ms: TTL_MS };
             Operation::Acquire(acquire)
@@ -51,8 +53,8 @@ async fn mass_expiry_completes_when_busy_and_when_idle() {
             calls += 1;
         }
     };
-    tokio::time::timeout(TIMEOUT, busy).await.expect("they end while commands come");
-    assert!(calls > 1, "nobody called meanwhile");
+    tokio::time::timeout(TIMEOUT, busy).await.expect("leases should expire under load");
+    assert!(calls > 1, "no concurrent calls");
 
     let names = acquire_many(&mut cluster, "idle").await;
     let idle = async {
@@ -61,5 +63,5 @@ async fn mass_expiry_completes_when_busy_and_when_idle() {
             cluster.running[&1].read_barrier(deadline_after(TIMEOUT)).await.unwrap();
         }
     };
-    tokio::time::timeout(TIMEOUT, idle).await.expect("they end while nobody calls");
+    tokio::time::timeout(TIMEOUT, idle).await.expect("leases should expire when idle");
 }

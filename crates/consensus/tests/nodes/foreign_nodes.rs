@@ -74,7 +74,7 @@ async fn foreign_node_does_not_stop_healthy_cluster() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(TIMEOUT, advised).await.expect("it names the stray node");
+        tokio::time::timeout(TIMEOUT, advised).await.expect("should name the foreign node");
         assert_eq!(cluster.running[&id].readiness(), Readiness::Ready, "node {id}");
     }
     cluster.grant(2, "they go on").await;

@@ -13,7 +13,7 @@ async fn idle_node_with_held_lock_writes_few_entries() {
     let (before, started_at) = (applied_index(node), node.now());
     let mut changes = node.applied();
     let time_advanced = changes.wait_for(|_| node.now() > started_at.plus_ms(4_000));
-    tokio::time::timeout(TIMEOUT, time_advanced).await.expect("log time goes on").unwrap();
+    tokio::time::timeout(TIMEOUT, time_advanced).await.expect("log time should advance").unwrap();
     let (entries, ms) = (applied_index(node) - before, started_at.ms_until(node.now()));
     assert!(entries <= ms / 700 + 1, "{entries} entries in {ms} ms of log time");
 }

@@ -61,9 +61,9 @@ async fn transfer_to_stopped_node_is_rejected() {
     cluster.stop(down).await;
     assert_eq!(transfer(&cluster, up, Some(down)).await, Err(TransferLeaderError::Unreachable { node: down }));
     let same = LeaderChange { leader, previous: leader };
-    assert_eq!(transfer(&cluster, up, Some(leader)).await, Ok(same), "it leads already");
+    assert_eq!(transfer(&cluster, up, Some(leader)).await, Ok(same), "already the leader");
     let best = transfer(&cluster, leader, None).await;
-    assert_eq!(best, Ok(LeaderChange { leader: up, previous: leader }), "the other one cannot");
+    assert_eq!(best, Ok(LeaderChange { leader: up, previous: leader }), "the other node is down");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,7 +85,7 @@ async fn transfer_to_rejoined_node_uses_its_node_number() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, all_reachable).await.expect("both others follow it");
+    tokio::time::timeout(TIMEOUT, all_reachable).await.expect("both peers should follow");
     let metrics = cluster.running[&3].metrics().await;
     assert!(metrics.is_leader && metrics.has_leader);
     assert_eq!((metrics.voters, metrics.heartbeat_latency.into_keys().collect::<Vec<_>>()), (3, vec![1, 2]));

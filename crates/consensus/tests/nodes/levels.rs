@@ -58,7 +58,7 @@ async fn oldest_member_caps_level_until_upgraded() {
     assert_eq!(
         raise_level(&cluster, 3, None).await,
         Ok(LevelChange { level: LEVEL_MAX, previous: LEVEL_MAX }),
-        "once is enough"
+        "raising again is a no-op"
     );
     assert_eq!(
         raise_level(&cluster, 3, Some(1)).await,
@@ -90,7 +90,7 @@ async fn node_stops_before_applying_unsupported_level() {
     };
     assert!(text.contains("needs format level 2") && text.contains("supports level 1"), "{text}");
     assert!(text.contains("a Leasehold release that supports level 2"), "{text}");
-    assert_eq!(old_node.state().level(), LEVEL_MIN, "its tables are those before the entry");
+    assert_eq!(old_node.state().level(), LEVEL_MIN, "its state predates the entry");
     assert!(is_held_with_token(&old_node, "held", token));
     let others = cluster.grant(1, "others go on").await;
     assert!(matches!(cluster.submit(2, open_session()).await, Ok(outcome) if !matches!(outcome, Outcome::Refused(_))));
@@ -167,7 +167,7 @@ async fn snapshot_of_higher_level_stops_node_without_changing_state() {
     drop(old_node);
     match cluster.try_restart(3).await {
         Err(StartError::UnsupportedLevel(text)) => assert!(text.contains("snapshot"), "{text}"),
-        other => panic!("the snapshot is on its disk: {other:?}"),
+        other => panic!("expected UnsupportedLevel: {other:?}"),
     }
     cluster.level_max.clear();
     cluster.restart(3).await;
@@ -188,7 +188,7 @@ async fn higher_level_operation_succeeds_only_after_bootstrap() {
             }
         }
     };
-    let outcome = tokio::time::timeout(TIMEOUT, served).await.expect("in time");
+    let outcome = tokio::time::timeout(TIMEOUT, served).await.expect("timed out");
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     cluster.stop(1).await;
 }

@@ -29,7 +29,7 @@ async fn wiped_node_rejoins_with_new_raft_id() {
         assert!(is_held_with_token(&cluster.running[&3], "held", token));
         let nodes = member_ids(&cluster, 1).await;
         assert_eq!(nodes.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [1, 2, 3]);
-        assert!(ids.insert(nodes[2].1), "{nodes:?}: no folder has the Raft id of another");
+        assert!(ids.insert(nodes[2].1), "{nodes:?}: Raft ids must be unique");
     }
     // The rejoined node is a voter: without it, there would be no majority.
     cluster.stop(2).await;

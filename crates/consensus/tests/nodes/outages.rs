@@ -15,7 +15,7 @@ const OUTAGE: Duration = Duration::from_secs(4);
 const TTL_LOSS_MAX: Duration = Duration::from_millis(500);
 
 fn remaining_ttl(node: &Node, name: &str) -> Duration {
-    let lock = node.state().lock("default", name).expect("it is held");
+    let lock = node.state().lock("default", name).expect("should be held");
     Duration::from_millis(lock.holders[0].left_ms)
 }
 
@@ -56,14 +56,14 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
             (silent_since, last) = (clock.monotonic(), index);
         }
     }
-    assert!(silent_since < partitioned_at + OUTAGE / 2, "it went on without the others");
+    assert!(silent_since < partitioned_at + OUTAGE / 2, "it applied entries without a quorum");
     let healed_at = clock.monotonic();
     partition.send_replace(false);
 
     let leader = commit_tick(&cluster).await;
     let lost = before - remaining_ttl(&cluster.running[&leader], "held");
     let served = (silent_since - started_at) + (clock.monotonic() - healed_at);
-    assert!(lost <= served + TTL_LOSS_MAX, "{lost:?} of the lease went by in {served:?} of service");
+    assert!(lost <= served + TTL_LOSS_MAX, "the lease lost {lost:?} in {served:?} of uptime");
 }
 
 /// Longer than a leader keeps its leadership without responses from its followers.
@@ -96,13 +96,13 @@ async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
     let paused = clock.monotonic();
     while clock.monotonic() < paused + PAUSE {
         node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();
-        assert!(!stored.is_finished(), "no majority has stored it");
+        assert!(!stored.is_finished(), "committed without a quorum");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     disks.pause([]);
 
     let outcome = stored.await.unwrap();
     assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
-    assert!(!leader_watch.has_changed().unwrap(), "the leader was lost sight of");
+    assert!(!leader_watch.has_changed().unwrap(), "the leader changed");
     assert_eq!((cluster.leader().await, node.status().await.term), (leader, term));
 }

@@ -48,7 +48,7 @@ async fn follower_read_waits_until_acknowledged_writes_are_applied() {
     let early = read.is_finished();
     drop(release);
     blocker.join().unwrap();
-    assert!(!early, "the read did not wait for what it has to see");
+    assert!(!early, "the read returned too early");
     read.await.unwrap().unwrap();
     assert!(is_held_with_token(&node, "acknowledged", token));
     block_in_place(|| follower_runtime.block_on(cluster.stop(follower)));

@@ -60,7 +60,7 @@ async fn leader_rewrites_corrupt_snapshot() {
         cluster.grant(leader, &format!("lock-{index:03}")).await;
     }
     let dir = cluster.data_dir(leader).join("snapshots");
-    let newest = SnapshotFile::newest(&dir).unwrap().expect("there is one");
+    let newest = SnapshotFile::newest(&dir).unwrap().expect("no snapshot");
     let mut bytes = std::fs::read(&newest.path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0xff;
@@ -68,7 +68,7 @@ async fn leader_rewrites_corrupt_snapshot() {
     cluster.restart(offline).await;
     cluster.grant(offline, "late").await;
     cluster.wait_for_catch_up().await;
-    let rewritten = SnapshotFile::newest(&dir).unwrap().expect("there is another one");
+    let rewritten = SnapshotFile::newest(&dir).unwrap().expect("no new snapshot");
     assert!(rewritten.header.last_entry > newest.header.last_entry, "{rewritten:?}");
 }
 
@@ -129,10 +129,10 @@ async fn requests_fail_without_quorum_and_succeed_once_it_returns() {
                 .to_string(),
         ) {}
     };
-    tokio::time::timeout(Duration::from_secs(20), message).await.expect("errors name the silent nodes");
+    tokio::time::timeout(Duration::from_secs(20), message).await.expect("errors should list unreachable nodes");
     cluster.restart(2).await;
     let read = async { while node.read_barrier(deadline_after(Duration::from_secs(1))).await.is_err() {} };
-    tokio::time::timeout(Duration::from_secs(20), read).await.expect("reads work again");
+    tokio::time::timeout(Duration::from_secs(20), read).await.expect("reads should recover");
     assert!(is_held_with_token(&node, "held", token));
     let locks = vec![HeldLock { name: "held".into(), token }];
     let release = Release { namespace: "default".into(), locks, all_or_nothing: false };
@@ -168,7 +168,7 @@ async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingTo
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, has_snapshot).await.expect("a snapshot is written");
+    tokio::time::timeout(TIMEOUT, has_snapshot).await.expect("no snapshot written");
     copy_dir(&log, &log_backup);
     let mut tokens = Vec::new();
     for index in 0..5 {
@@ -257,7 +257,7 @@ async fn idle_high_latency_cluster_keeps_its_leader() {
             }
         }
     };
-    tokio::time::timeout(2 * TIMEOUT, stable).await.expect("one leads for a while");
+    tokio::time::timeout(2 * TIMEOUT, stable).await.expect("no stable leader");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -272,7 +272,7 @@ async fn restarted_node_receives_heartbeats_in_idle_cluster() {
             drop(listener.accept().await.unwrap());
         }
     };
-    tokio::time::timeout(TIMEOUT, dialed).await.expect("its leader goes on to try it");
+    tokio::time::timeout(TIMEOUT, dialed).await.expect("the leader should keep dialing");
     cluster.restart(3).await;
     let mut leader_watch = cluster.running[&3].leader();
     let steady = async {
@@ -283,5 +283,5 @@ async fn restarted_node_receives_heartbeats_in_idle_cluster() {
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, steady).await.expect("heartbeats reach it");
+    tokio::time::timeout(TIMEOUT, steady).await.expect("heartbeats should arrive");
 }

@@ -26,7 +26,7 @@ async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
             tokio::task::yield_now().await;
         }
     };
-    let saved = tokio::time::timeout_at(deadline, bootstrapped).await.expect("the cluster is founded");
+    let saved = tokio::time::timeout_at(deadline, bootstrapped).await.expect("should bootstrap");
     assert_eq!(Backup::parse(&saved.to_text()), Ok(saved.clone()));
     saved
 }
@@ -61,7 +61,7 @@ async fn one_node_restores_and_others_join() {
             (&backup.lost_clusters()[..], 55),
             "node {id}"
         );
-        assert!(state.now().0 > 300, "it was quiet until then");
+        assert!(state.now().0 > 300, "the grace period elapsed");
     }
     assert!(cluster.grant(1, "a").await > before);
     // A service manager restarts the node with the same command line.
@@ -128,7 +128,7 @@ async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, problem).await.expect("it says that the cluster is still there");
+    tokio::time::timeout(TIMEOUT, problem).await.expect("should report the old cluster as running");
     old.stop(1).await;
     old.stop(2).await;
     new.wait_until_ready(1).await;
@@ -167,7 +167,7 @@ async fn replaced_cluster_is_fenced_at_its_latest_addresses() {
         }
     })
     .await
-    .expect("node 1 notes where node 3 is");
+    .expect("node 1 records node 3's address");
     for id in 1..=3 {
         old.stop(id).await;
     }
@@ -278,7 +278,7 @@ async fn offline_backup_matches_online_backup_at_every_level() {
     assert!(
         matches!(backup_from_data_dir(empty_dir.path()), Err(DumpError::Directory(why)) if why.contains("it has no log"))
     );
-    assert_eq!(std::fs::read_dir(empty_dir.path()).unwrap().count(), 0, "nothing was made there");
+    assert_eq!(std::fs::read_dir(empty_dir.path()).unwrap().count(), 0, "no files were created");
 }
 
 /// Node 1 takes the backup and restores it. As in the runbook, it starts before the others.

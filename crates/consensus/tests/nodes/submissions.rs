@@ -62,9 +62,9 @@ async fn collect_results(
     while !submissions.is_empty() {
         tokio::time::timeout(TIMEOUT, submissions.wait_for_completions(&mut completed))
             .await
-            .expect("an answer in time");
+            .expect("no response in time");
         for (name, result) in completed.drain(..) {
-            assert!(results.insert(name.clone(), result).is_none(), "{name} is answered once");
+            assert!(results.insert(name.clone(), result).is_none(), "duplicate result for {name}");
         }
     }
     results
@@ -133,7 +133,10 @@ async fn follower_reports_no_leader_when_leader_loses_quorum() {
         cluster.stop(*id).await;
     }
     let mut leader_watch = cluster.running[&follower].leader();
-    tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_none)).await.expect("it is told").unwrap();
+    tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_none))
+        .await
+        .expect("leader loss not reported")
+        .unwrap();
     // Retry: on a busy machine, a late heartbeat can also clear the leader temporarily.
     let no_leader_reported = async {
         loop {
@@ -144,7 +147,7 @@ async fn follower_reports_no_leader_when_leader_loses_quorum() {
             }
         }
     };
-    tokio::time::timeout(2 * TIMEOUT, no_leader_reported).await.expect("callers are told that there is no leader");
+    tokio::time::timeout(2 * TIMEOUT, no_leader_reported).await.expect("clients should get a no-leader error");
     cluster.restart(others[0]).await;
     cluster.grant(follower, "third").await;
 }

@@ -165,11 +165,11 @@ mod tests {
         let password = |user, namespace, password| PasswordPrincipal::from_redis(user, namespace, password);
         let one = password("default", "billing", "sesame");
         assert!(one.name.starts_with("redis:default@billing#") && !one.name.contains("sesame"), "{}", one.name);
-        assert_eq!(one, password("default", "billing", "sesame"), "on every node");
+        assert_eq!(one, password("default", "billing", "sesame"), "deterministic");
         for other in [password("ann", "billing", "sesame"), password("default", "orders", "sesame")] {
             assert_ne!(other.hash, one.hash);
         }
-        assert_ne!(one.hash, TokenHash::from_token(b"sesame"), "it is of no use at another door");
+        assert_ne!(one.hash, TokenHash::from_token(b"sesame"), "not usable as an access token");
         let long = password(&"ä".repeat(128), "billing", "sesame");
         assert!(long.name.len() <= ACCESS_NAME_BYTES_MAX, "{}", long.name);
     }

@@ -179,7 +179,7 @@ impl CancelGuard {
         let node = node.clone();
         let submission = Submission(Box::pin(async move { node.submit(principal, acquire, deadline).await }));
         job.send_state = SendState::Pending(submission);
-        self.wait_for_outcome().await.expect("it was submitted just now")
+        self.wait_for_outcome().await.expect("it was just submitted")
     }
 
     /// Resumes waiting for the outcome of [`Self::submit`] if that future was dropped early. Returns `None` if no

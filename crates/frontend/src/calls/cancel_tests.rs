@@ -47,7 +47,7 @@ struct CancelFixture {
 
 /// Returns the next submitted operation, or `None` if there will be no more.
 async fn next_sent(sent: &mut mpsc::UnboundedReceiver<Operation>) -> Option<Operation> {
-    tokio::time::timeout(Duration::from_secs(20), sent.recv()).await.expect("a cancel, or the end, in time")
+    tokio::time::timeout(Duration::from_secs(20), sent.recv()).await.expect("no cancel or close in time")
 }
 
 const REQUEST: RequestId = RequestId { client: 1, counter: 1 };
@@ -112,11 +112,7 @@ async fn abandon_is_retried_until_it_succeeds() {
         vec![abandon_operation(3); 3]
     );
     assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, queued()).await, [abandon_operation(1)]);
-    assert_eq!(
-        fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, Outcome::Done).await,
-        [],
-        "there is nothing to give up"
-    );
+    assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, Outcome::Done).await, [], "nothing to cancel");
 }
 
 /// Below `LEVEL_RESEND_TRACKING`, the state machine does not track which copy of a request produced a grant. A grant
@@ -147,7 +143,7 @@ async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
     let mut guard = bench.cancels.guard(REQUEST, 3, LEVEL_RESEND_TRACKING, None);
     guard.submit(&bench.node, None, Operation::Tick, deadline).await.unwrap();
     guard.disarm();
-    assert_eq!(bench.drain_sent().await, [], "the answer was handed out");
+    assert_eq!(bench.drain_sent().await, [], "the response was delivered");
 }
 
 /// The total timeout is zero, so it has expired by the time the first attempt fails.
@@ -163,9 +159,9 @@ async fn cancel_timeout_applies_to_client_ids_but_not_generated_ids() {
     drop(fixture.cancels.guard(generated.id(), 1, LEVEL_RESEND_TRACKING, Some(generated)));
     for _ in 0..3 {
         assert!(next_sent(&mut fixture.sent).await.is_some());
-        assert_eq!(requests.generate().lowest_unanswered(), counter, "the mark stays below it");
+        assert_eq!(requests.generate().lowest_unanswered(), counter, "the low-water mark is held");
     }
-    assert_eq!(fixture.drain_sent().await.len(), 1, "the attempt that is answered");
+    assert_eq!(fixture.drain_sent().await.len(), 1, "the attempt that succeeds");
     let next = requests.generate();
-    assert_eq!(next.lowest_unanswered(), next.id().counter, "and no longer kept");
+    assert_eq!(next.lowest_unanswered(), next.id().counter, "the id is released");
 }

@@ -96,7 +96,7 @@ impl CallHandler {
         if hold.token.is_none() {
             self.check_can_grant(hold.acquire.request, hold.acquire.attempt)?;
         }
-        let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("it was made so") };
+        let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("always a hold request") };
         let poll_timeout = wait.min(Duration::from_millis(ttl_ms / 3)).min(POLL_TIMEOUT_MAX);
         Ok(ValidatedHold { hold, ttl_ms, poll_timeout, may_be_busy })
     }

@@ -89,7 +89,7 @@ mod tests {
         let subscribers = HoldSubscribers::new(3);
         let request = |counter| SubscriptionKey::Request(RequestId { client: 1, counter });
         let mut calls = [request(1), request(1), request(2)].map(|key| subscribers.subscribe(key).unwrap());
-        assert!(subscribers.subscribe(request(3)).is_err(), "there is a bound");
+        assert!(subscribers.subscribe(request(3)).is_err(), "the limit applies");
         subscribers.on_applied(&[wait_ended(1)]);
         assert_eq!(calls[0].wait_for_update().await, HoldUpdate::WaitEnded(LossReason::Released));
         assert_eq!(calls[1].wait_for_update().await, HoldUpdate::WaitEnded(LossReason::Released));

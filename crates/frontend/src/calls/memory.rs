@@ -137,13 +137,13 @@ mod tests {
     fn released_locks_free_capacity_although_memory_usage_stays_high() {
         let mut limit = RowLimit::default();
         let mut is_full = |used, count| limit.is_reached(used, 1_000, count);
-        assert!(!is_full(1_100, 50), "it is not the locks");
+        assert!(!is_full(1_100, 50), "few locks are held");
         assert!(!is_full(950, 100_000));
         assert!(is_full(1_001, 100_000));
         assert!(is_full(1_001, 96_000));
         assert!(!is_full(1_001, 60_000), "many were released");
         assert!(is_full(1_001, 95_000));
-        assert!(is_full(1_100, 70_000), "larger ones");
+        assert!(is_full(1_100, 70_000), "larger locks");
         assert!(!is_full(800, 100_000));
     }
 

@@ -145,7 +145,7 @@ mod tests {
         }
         assert_eq!(health.check(), Ok(()));
         for _ in 0..LAGGING_POLLS_TO_REJECT {
-            assert_eq!(health.check(), Ok(()), "a moment behind a new leader is no reason");
+            assert_eq!(health.check(), Ok(()), "brief lag is tolerated");
             monitor.record_readiness(lagging(), true);
         }
         assert!(matches!(health.check(), Err(CallError::NotReady { .. })));
@@ -172,7 +172,7 @@ mod tests {
             monitor.record_readiness(Readiness::Restricted("node 2 belongs to another cluster".into()), true);
         }
         let health = monitor.health();
-        assert_eq!(health.check(), Ok(()), "holders renew and release");
+        assert_eq!(health.check(), Ok(()), "renew and release still work");
         assert!(
             matches!(health.check_can_grant(), Err(CallError::NotReady { reason }) if reason.contains("another cluster"))
         );

@@ -117,7 +117,7 @@ mod tests {
         by_bytes.fill([item(PAGE_BYTES_MAX), item(1)], false);
         assert_eq!(by_bytes.next_chunk_size(2), None);
         let (items, has_more) = by_bytes.into_parts();
-        assert_eq!((items.len(), has_more), (1, true), "what no longer fitted is for the next page");
+        assert_eq!((items.len(), has_more), (1, true), "the rest is on the next page");
 
         let mut all = Page::new(100);
         all.fill([item(1)], false);

@@ -54,7 +54,7 @@ impl RenewalBatcher {
         leases: Vec<RenewLease>,
         deadline: Instant,
     ) -> RenewResult {
-        assert!(leases.len() <= RENEWALS_MAX, "calls are checked before they get here");
+        assert!(leases.len() <= RENEWALS_MAX, "calls were already validated");
         let (reply, reply_rx) = oneshot::channel();
         let job = RenewalJob { principal, leases, deadline, reply };
         if self.0.try_send(job).is_err() {
@@ -226,7 +226,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         gate.add_permits(1);
-        assert_eq!((sent.recv().await, sent.recv().await), (Some(1), Some(2)), "both are on their way");
+        assert_eq!((sent.recv().await, sent.recv().await), (Some(1), Some(2)), "both are in flight");
         gate.add_permits(2);
         let alive = |left_ms| Ok(vec![RenewOutcome::Alive { left_ms, forced: 0 }]);
         assert_eq!(first.await.unwrap(), alive(1));
@@ -246,7 +246,7 @@ mod tests {
         let _stuck = call(1);
         assert_eq!(sent.recv().await, Some(1));
         let _next = call(2);
-        assert_eq!(sent.recv().await, Some(1), "it goes out although the first has no answer");
+        assert_eq!(sent.recv().await, Some(1), "sent while the first is still in flight");
     }
 
     #[tokio::test]

@@ -104,7 +104,7 @@ mod tests {
         let long = CallTiming::start(Some(Duration::from_secs(u64::from(u32::MAX))), &options);
         assert!(!long.has_client_deadline());
         assert!(long.wait_deadline() <= deadline_after(options.call_max));
-        assert!(long.deadline() > deadline_after(options.call_default), "a caller that allows more gets no less");
+        assert!(long.deadline() > deadline_after(options.call_default), "a long timeout is not cut to the default");
         let short = CallTiming::start(Some(Duration::from_secs(1)), &options);
         assert!(short.deadline() < deadline_after(Duration::from_secs(1)));
     }

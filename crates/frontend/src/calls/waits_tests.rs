@@ -34,7 +34,7 @@ fn grant_ends_only_wait_with_same_attempt() {
     let waits = WaitRegistry::new(10);
     let mut wait = waits.register(REQUEST, 2).unwrap();
     waits.on_applied(&[queued_event(1), granted_event(1), queued_event(2)]);
-    assert_eq!(try_recv_end(&mut wait), None, "a grant of attempt 1 is answered by attempt 2's own outcome");
+    assert_eq!(try_recv_end(&mut wait), None, "attempt 1's grant must not end attempt 2's wait");
     waits.on_applied(&[granted_event(2)]);
     assert_eq!(try_recv_end(&mut wait), Some(WaitEnd::Granted(granted())));
 }
@@ -150,9 +150,9 @@ fn grant_in_installed_snapshot_ends_wait() {
     let mut wait = waits.register(REQUEST, 2).unwrap();
     let mut other = waits.register(RequestId { client: 1, counter: 2 }, 1).unwrap();
     waits.reset(&snapshot_with_grant());
-    let Some(WaitEnd::Granted(granted)) = try_recv_end(&mut wait) else { panic!("the call was not told of its grant") };
+    let Some(WaitEnd::Granted(granted)) = try_recv_end(&mut wait) else { panic!("the call did not get its grant") };
     assert_eq!(granted.grants[0].name, "a");
-    assert_eq!(try_recv_end(&mut other), None, "a request that the snapshot does not know is still on its way");
+    assert_eq!(try_recv_end(&mut other), None, "a request missing from the snapshot is still in flight");
     let mut earlier = waits.register(REQUEST, 1).unwrap();
     waits.reset(&snapshot_with_grant());
     assert_eq!(try_recv_end(&mut earlier), Some(WaitEnd::Superseded { by: 2 }));

@@ -293,7 +293,7 @@ mod tests {
         let reasons: Vec<&str> = source.split('"').skip(1).step_by(2).filter(is_reason).collect();
         assert!(reasons.len() > 30, "{reasons:?}");
         for reason in reasons {
-            assert!(page.contains(&format!("`{reason}`")), "docs/reference/errors.md says nothing of {reason}");
+            assert!(page.contains(&format!("`{reason}`")), "docs/reference/errors.md is missing {reason}");
         }
     }
 

@@ -18,7 +18,7 @@ pub(crate) fn names(bytes: &[u8]) -> bool {
             true
         }
         Err(problem) => {
-            assert!(!problem.chars().any(char::is_control), "{problem:?} goes over the wire");
+            assert!(!problem.chars().any(char::is_control), "control character in {problem:?}");
             false
         }
     }

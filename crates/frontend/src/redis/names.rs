@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn hex_prefixed_text_does_not_collide_with_binary_value() {
         assert_ne!(value_to_owner(b"hex:00ff"), value_to_owner(b"\x00\xff"));
-        assert_eq!(owner_to_value("hex:AB"), "hex:AB", "not one of ours");
+        assert_eq!(owner_to_value("hex:AB"), "hex:AB", "not our encoding");
         assert_eq!(owner_to_value("hex:abc"), "hex:abc");
     }
 

@@ -74,10 +74,10 @@ mod tests {
             assert_eq!(ticks.earliest_arrival(at(tick + 20)), at(tick + 20));
         }
         // The process is paused until 5,000 ms.
-        assert_eq!(ticks.earliest_arrival(at(5_000)), at(170), "before the next beat");
+        assert_eq!(ticks.earliest_arrival(at(5_000)), at(170), "before the next tick");
         ticks.tick(at(5_001));
         ticks.tick(at(5_051));
-        assert_eq!(ticks.earliest_arrival(at(5_060)), at(170), "and for a moment after it");
+        assert_eq!(ticks.earliest_arrival(at(5_060)), at(170), "shortly after the tick");
         assert_eq!(ticks.earliest_arrival(at(5_100)), at(170));
         for tick in (5_101..6_101).step_by(50) {
             ticks.tick(at(tick));

@@ -110,7 +110,7 @@ fn run(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> (Vec<Repl
         {
             let turn = pipeline.next_turn();
             let begin = pipeline.start(command.keys().to_vec(), execute(&node, command, turn));
-            begin.now_or_never().expect("it never waits");
+            begin.now_or_never().expect("should not block");
             overlapped += usize::from(in_flight > 0);
             in_flight += 1;
             if rng.random() {
@@ -120,7 +120,7 @@ fn run(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> (Vec<Repl
         while in_flight > 0 {
             match pipeline.next().now_or_never() {
                 Some(reply) => {
-                    replies.push(reply.expect("each is answered once"));
+                    replies.push(reply.expect("one reply per command"));
                     in_flight -= 1;
                 }
                 None => node.borrow_mut().apply_next(),
@@ -166,7 +166,7 @@ fn pipelined_execution_matches_sequential_execution() {
         assert_eq!(history, sequential_history, "seed {seed}");
         total_overlapped += overlapped;
     }
-    assert!(total_overlapped > 2_000, "only {total_overlapped} commands joined others");
+    assert!(total_overlapped > 2_000, "only {total_overlapped} commands overlapped");
 }
 
 #[test]

@@ -163,9 +163,9 @@ mod tests {
         stream.0.stream.readable().await.unwrap();
         let now = deadline_after(Duration::ZERO);
         *stream.0.earliest_arrival.lock() = now + Duration::from_secs(3_600);
-        assert!(stream.is_client_waiting(), "it goes without the answer");
+        assert!(stream.is_client_waiting(), "the client left early");
         *stream.0.earliest_arrival.lock() = now - CLIENT_TIMEOUT_MIN;
-        assert!(!stream.is_client_waiting(), "it has waited in vain");
+        assert!(!stream.is_client_waiting(), "the client timed out");
     }
 
     #[tokio::test]

@@ -216,7 +216,7 @@ mod tests {
         assert!(!is_notified("orders-channel:orders:17", "orders:7"), "another lock");
         assert!(!is_notified("orders:7", "orders:7"));
         assert!(!is_notified("billing-channel:orders:7", "orders:7"));
-        assert!(!is_notified("orders-channel:*", "orders:7"), "no pattern");
+        assert!(!is_notified("orders-channel:*", "orders:7"), "not a pattern");
     }
 
     #[test]
@@ -225,10 +225,7 @@ mod tests {
         let message = channel("orders-channel:*", true).release_message("orders:7");
         let expected = [text("pmessage"), text("orders-channel:*"), text("orders-channel:orders:7"), text("orders:7")];
         assert_eq!(message, Some(Reply::Push(expected.into())));
-        assert!(
-            channel("a:b-channel:*", true).release_message("a:b:job").is_some(),
-            "a colon in the name of the registry"
-        );
+        assert!(channel("a:b-channel:*", true).release_message("a:b:job").is_some(), "a colon in the registry name");
         for other in ["billing-channel:*", "orders-channel", "orders-?:*", "*"] {
             assert_eq!(channel(other, true).release_message("orders:7"), None, "{other}");
         }

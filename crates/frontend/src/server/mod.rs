@@ -304,7 +304,7 @@ mod tests {
         tokio::task::yield_now().await;
         leader.send(Some(2)).unwrap();
         let early_end = tokio::time::timeout(leaderless_max * 2, wait.wait_for_end()).await;
-        assert!(early_end.is_err(), "a leader came back in time");
+        assert!(early_end.is_err(), "a new leader was elected in time");
 
         leader.send(None).unwrap();
         assert_eq!(wait.wait_for_end().await, WaitEnd::NoLeader);

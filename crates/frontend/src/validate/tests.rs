@@ -25,7 +25,7 @@ fn rejected_field(change: impl FnOnce(&mut v1::AcquireRequest)) -> String {
     change(&mut message);
     match validate_acquire(message) {
         Err(CallError::Invalid { field, .. }) => field,
-        other => panic!("not refused as invalid: {other:?}"),
+        other => panic!("expected an invalid error: {other:?}"),
     }
 }
 
@@ -34,7 +34,7 @@ fn omitted_fields_get_defaults() {
     let acquire = validate_acquire(valid_request()).unwrap();
     assert_eq!(acquire.lease, LeaseRequest::Own { ttl_ms: 30_000 });
     assert_eq!(acquire.wait, Wait::Try);
-    assert_eq!((acquire.attempt, acquire.lowest_unanswered), (1, 0), "a default says nothing of other requests");
+    assert_eq!((acquire.attempt, acquire.lowest_unanswered), (1, 0), "defaults do not affect other requests");
     assert_eq!(namespace(String::new()).unwrap(), "default");
 }
 
@@ -151,7 +151,7 @@ fn release_accepts_either_one_lock_or_a_list() {
     let lock = |name: &str, token| v1::HeldLock { name: name.into(), token };
     let rejected = |message: v1::ReleaseRequest| match releases(&message) {
         Err(CallError::Invalid { field, .. }) => field,
-        other => panic!("not refused as invalid: {other:?}"),
+        other => panic!("expected an invalid error: {other:?}"),
     };
     let list = |locks| v1::ReleaseRequest { locks, ..Default::default() };
     assert_eq!(rejected(list(vec![])), "name");
@@ -170,7 +170,7 @@ fn exact_renewal_requires_ttl() {
     let renewal = v1::RenewLease { lease: SESSION.into(), ttl_ms: 0, exact_for_token: 4 };
     match renewals(std::slice::from_ref(&renewal)) {
         Err(CallError::Invalid { field, .. }) => assert_eq!(field, "leases[0].ttl_ms"),
-        other => panic!("not refused: {other:?}"),
+        other => panic!("not rejected: {other:?}"),
     }
     let exact = renewals(&[v1::RenewLease { ttl_ms: 500, ..renewal }]).unwrap();
     assert_eq!((exact[0].ttl_ms, exact[0].exact), (Some(500), Some(FencingToken(4))));
@@ -188,7 +188,7 @@ fn malformed_lease_id_error_includes_index() {
     let bad = v1::RenewLease { lease: "nonsense".into(), ttl_ms: 0, exact_for_token: 0 };
     match renewals(&[good, bad]) {
         Err(CallError::Invalid { field, .. }) => assert_eq!(field, "leases[1].lease"),
-        other => panic!("not refused: {other:?}"),
+        other => panic!("not rejected: {other:?}"),
     }
     assert!(renewals(&[]).is_err());
 }

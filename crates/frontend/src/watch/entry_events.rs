@@ -60,8 +60,7 @@ impl EntryEvents {
         match self {
             Self::Shared { events, .. } => Arc::clone(events),
             Self::Packed { events, index, at, .. } => {
-                let contents: Vec<(Arc<str>, EventKind)> =
-                    codec::decode(events).expect("what was packed here can be read");
+                let contents: Vec<(Arc<str>, EventKind)> = codec::decode(events).expect("this node encoded the events");
                 let revision = |ordinal| Revision { index: *index, ordinal };
                 let event =
                     |(ordinal, (namespace, kind))| Event { revision: revision(ordinal), at: *at, namespace, kind };

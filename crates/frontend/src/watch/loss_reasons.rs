@@ -134,7 +134,7 @@ mod tests {
         let all = Revision::default();
         assert_eq!(node.loss_reasons(&[7, 2_999, 5]).await, (vec![EXPIRED, RELEASED, None], all));
         node.end_grants([5], RELEASED);
-        assert_eq!(node.loss_reasons(&[1, 5]).await, (vec![RELEASED, RELEASED], all), "what came since, too");
+        assert_eq!(node.loss_reasons(&[1, 5]).await, (vec![RELEASED, RELEASED], all), "includes later events");
     }
 
     #[tokio::test]

@@ -179,12 +179,12 @@ mod tests {
         assert_eq!(
             (indexes(&chunk), chunk.through, chunk.has_more),
             (vec![5], last_revision_of(5), true),
-            "the rest of 5 comes again"
+            "resumes within entry 5"
         );
         let chunk = ring.events_after(last_revision_of(9), 9).unwrap();
         assert_eq!((indexes(&chunk), chunk.through), (vec![], last_revision_of(9)));
         let ahead = last_revision_of(12);
-        assert_eq!(ring.events_after(ahead, 9).unwrap().through, ahead, "a reader is never taken back");
+        assert_eq!(ring.events_after(ahead, 9).unwrap().through, ahead, "a reader never moves back");
     }
 
     #[test]

@@ -84,7 +84,7 @@ async fn next_event_indexes(watcher: &mut Watcher) -> Vec<u64> {
 async fn next_error(watcher: &mut Watcher) -> CallError {
     loop {
         match watcher.next().await {
-            Ok(message) => assert!(message.events.is_empty(), "told of what lies behind a gap: {message:?}"),
+            Ok(message) => assert!(message.events.is_empty(), "got events after a gap: {message:?}"),
             Err(error) => return error,
         }
     }
@@ -104,7 +104,7 @@ async fn idle_watch_survives_eviction_of_unrelated_events() {
     assert_eq!(next_event_indexes(&mut watcher).await, [41]);
     node.apply_losses(&["busy"]);
     let progress = watcher.next().await.unwrap().progress;
-    assert_eq!(progress, Some(convert::revision(last_revision_of(42))), "it is told how far it would have heard");
+    assert_eq!(progress, Some(convert::revision(last_revision_of(42))), "progress includes filtered events");
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn slow_watch_fails_with_its_last_revision() {
     let oldest = Revision { index: 23, ordinal: 0 };
     assert_eq!(error, CallError::WatchTooSlow { revision: last_revision_of(1), oldest });
     drop(watcher);
-    assert_eq!(node.hub.watch_count(), 0, "its registration has ended");
+    assert_eq!(node.hub.watch_count(), 0, "the watch is unregistered");
     let mut resumed = node.watch_after(WatchTarget::Lock("a".into()), oldest).await.unwrap();
     assert_eq!(next_event_indexes(&mut resumed).await, (24..=31).collect::<Vec<_>>());
 }

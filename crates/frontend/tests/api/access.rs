@@ -137,7 +137,7 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
     assert_eq!(
         code_and_reason(anonymous.acquire(acquire("new", None)).await),
         needed,
-        "it is held, and that is told to nobody"
+        "must not reveal that the lock is held"
     );
     assert_eq!(code_and_reason(anonymous.acquire(session_acquire(1, "free", v1::Mode::Exclusive, None)).await), needed);
     assert_eq!(code_and_reason(anonymous.get(get_request("", "old")).await), needed);
@@ -158,11 +158,11 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
     let sessions = viewer.list_sessions(v1::ListSessionsRequest::default()).await.unwrap().into_inner().sessions;
     assert_eq!(sessions.iter().map(|session| session.session.as_str()).collect::<Vec<_>>(), [""]);
     let tried = client_with_token(&server, "lht_viewer").acquire(acquire("new", None)).await;
-    assert_eq!(code_and_reason(tried), expected_error(Code::PermissionDenied, "ACCESS_DENIED"), "it may only look");
+    assert_eq!(code_and_reason(tried), expected_error(Code::PermissionDenied, "ACCESS_DENIED"), "read-only role");
     server.grant_access("second", "lht_second", Role::Use, &["*"]).await;
     match client_with_token(&server, "lht_second").acquire(acquire("new", None)).await.unwrap().into_inner().result {
         Some(AcquireResult::Held(held)) => assert_eq!((held.holders.len(), held.holders[0].lease.as_str()), (1, "")),
-        other => panic!("it is held: {other:?}"),
+        other => panic!("expected held: {other:?}"),
     }
 }
 
@@ -189,11 +189,7 @@ async fn revocation_ends_waits_and_watches() {
     server.change_access(ChangeAccess::Revoke { name: "gone".into() }).await;
     let unknown = expected_error(Code::Unauthenticated, "TOKEN_UNKNOWN");
     assert_eq!(code_and_reason(with_timeout(watch.message()).await), unknown);
-    assert_eq!(
-        code_and_reason(with_timeout(waiting).await.unwrap()),
-        unknown,
-        "it is told at once, and nobody waits behind it"
-    );
+    assert_eq!(code_and_reason(with_timeout(waiting).await.unwrap()), unknown, "the waiter is rejected immediately");
     assert_eq!(server.queue_length("a"), 0);
     let session = v1::GetSessionRequest { session: session_id(1), ..Default::default() };
     assert_eq!(code_and_reason(client_with_token(&server, "lht_gone").get_session(session).await), unknown);

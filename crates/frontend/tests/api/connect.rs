@@ -129,7 +129,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     with_timeout(all_done).await;
     let mut reader = ConnectStream::open(&server).await;
     reader.send(vec![(1, OperationKind::List(v1::ListRequest::default()))]).await;
-    assert!(matches!(reader.response(1).await, Body::List(_)), "who reads does not pay for who does not");
+    assert!(matches!(reader.response(1).await, Body::List(_)), "a stalled client must not block others");
     let (mut read, mut rejected) = (0, 0);
     for i in 1..=READS {
         match stream.response(i).await {
@@ -140,7 +140,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     }
     assert!(read > 20 && rejected > 0 && read + rejected == 400, "{read} read, {rejected} refused");
     stream.send(vec![(1, OperationKind::List(v1::ListRequest::default()))]).await;
-    assert!(matches!(stream.response(1).await, Body::List(_)), "once they are read there is room");
+    assert!(matches!(stream.response(1).await, Body::List(_)), "reading responses frees capacity");
 }
 
 /// Applications share connections, so a stalled stream must not block the renewals of the others.

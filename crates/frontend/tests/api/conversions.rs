@@ -43,11 +43,7 @@ async fn upgrade_requires_sole_holder_and_downgrade_is_immediate() {
     let up = server.acquire_now(up).await;
     assert!(up.token > first.token);
     let old = server.locks().release(release("a", first.token)).await.unwrap().into_inner();
-    assert_eq!(
-        (old.released, old.reason()),
-        (false, v1::LossReason::Converted),
-        "it tells who got no answer what became of it"
-    );
+    assert_eq!((old.released, old.reason()), (false, v1::LossReason::Converted), "a retry reports the conversion");
     let holder = server.get("a").await.holders.remove(0);
     assert_eq!((holder.token, holder.mode(), holder.value), (up.token, v1::Mode::Exclusive, vec![7]));
 
@@ -81,7 +77,7 @@ async fn conversion_with_released_or_wrong_token_is_rejected() {
     let (server, first, _second) = start_with_shared_lock().await;
     server.release("a", first.token).await;
     let gone = server.locks().acquire(convert_request(first.token, v1::Mode::Exclusive, None)).await.unwrap_err();
-    assert!(gone.message().contains("released"), "it says why: {gone:?}");
+    assert!(gone.message().contains("released"), "gives the reason: {gone:?}");
     assert_eq!(code_and_reason::<()>(Err(gone)), (Code::FailedPrecondition, "NOT_HELD".into()));
     let (other, _) = server.hold("b").await;
     let request =

@@ -50,7 +50,7 @@ async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Tr
         waiter.abort();
         eventually("the waiter left", || server.queue_length(&name) == 0).await;
         let held: Vec<u64> = server.get(&name).await.holders.iter().map(|holder| holder.token).collect();
-        assert_eq!(held, [token], "{name}: the first call told the client that it holds the lock");
+        assert_eq!(held, [token], "{name}: the first call's grant must be kept");
     }
 }
 

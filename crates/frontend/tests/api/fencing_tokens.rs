@@ -27,7 +27,7 @@ async fn set_value_compares_version() {
     let set = locks.set_value(set_value(grant.token, 0, b"one")).await.unwrap().into_inner();
     assert_eq!((set.set, set.version), (true, 1));
     let again = locks.set_value(set_value(grant.token, 0, b"one")).await.unwrap().into_inner();
-    assert_eq!((again.set, again.version), (true, 1), "the same again is answered alike");
+    assert_eq!((again.set, again.version), (true, 1), "a retry gets the same response");
     let conflict = locks.set_value(set_value(grant.token, 0, b"two")).await.unwrap().into_inner();
     assert_eq!((conflict.set, conflict.version, conflict.not_held), (false, 1, false));
     let holder = server.get("a").await.holders.remove(0);
@@ -82,7 +82,7 @@ async fn exact_renewal_can_shorten_ttl() {
     let (grant, lease) = server.hold("a").await;
     let exact = |token| v1::RenewLease { lease: lease.clone(), ttl_ms: 5_000, exact_for_token: token };
     let wrong = server.locks().renew(renewal(vec![exact(grant.token + 1)])).await.unwrap().into_inner();
-    assert!(!wrong.leases[0].alive, "it names a grant that does not hang there");
+    assert!(!wrong.leases[0].alive, "the token is not on this lease");
     let renewed = server.locks().renew(renewal(vec![exact(grant.token)])).await.unwrap().into_inner();
     assert_eq!((renewed.leases[0].alive, renewed.leases[0].ttl_ms), (true, 5_000));
     assert!(server.get("a").await.holders[0].left_ms <= 5_000);

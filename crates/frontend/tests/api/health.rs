@@ -81,7 +81,7 @@ async fn idle_single_node_cluster_stays_ready() {
     let mut leader = server.node.leader();
     // This exceeds the time that a leader may remain without responses from a quorum.
     let lost = tokio::time::timeout(Duration::from_secs(2), leader.wait_for(Option::is_none)).await.is_ok();
-    assert!(!lost, "its leader was given up although it is a quorum by itself");
+    assert!(!lost, "a single-node cluster lost its leader");
     server.hold("a").await;
 }
 

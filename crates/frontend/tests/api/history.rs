@@ -45,7 +45,7 @@ async fn holders_and_failed_waits_are_listed_newest_first() {
     let [carol, bob, alice, impatient] = all.entries.as_slice() else { unreachable!() };
     assert_eq!((carol.ended_unix_ms, carol.waited_ms, impatient.acquired_unix_ms), (None, Some(0), None));
     assert!(impatient.waited_ms > Some(0) && alice.held_ms >= impatient.waited_ms, "{all:?}");
-    assert_eq!(bob.acquired_unix_ms, alice.ended_unix_ms, "one entry handed the lock over");
+    assert_eq!(bob.acquired_unix_ms, alice.ended_unix_ms, "release and grant share an entry");
     assert!(Some(all.since_unix_ms) <= alice.acquired_unix_ms, "{all:?}");
 
     let newest = history(&server, 3).await;

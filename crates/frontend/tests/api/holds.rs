@@ -31,7 +31,7 @@ fn waiting_hold(number: u64, locks: &[&str], wait_ms: u64) -> v1::HoldRequest {
 
 async fn send(server: &Server, request: v1::HoldRequest) -> Result<State, Status> {
     let response = with_timeout(HoldServiceClient::new(server.channel()).hold(request)).await?;
-    Ok(response.into_inner().state.expect("every answer has a state"))
+    Ok(response.into_inner().state.expect("every response has a state"))
 }
 
 async fn end_hold(server: &Server, number: u64) -> v1::EndHoldResponse {
@@ -41,12 +41,14 @@ async fn end_hold(server: &Server, number: u64) -> v1::EndHoldResponse {
 
 fn spawn_hold(server: &Server, request: v1::HoldRequest) -> JoinHandle<Result<State, Status>> {
     let mut client = HoldServiceClient::new(server.channel());
-    runtime::spawn(async move { Ok(client.hold(request).await?.into_inner().state.expect("every answer has a state")) })
+    runtime::spawn(
+        async move { Ok(client.hold(request).await?.into_inner().state.expect("every response has a state")) },
+    )
 }
 
 fn expect_held_token(state: &State) -> u64 {
     let State::Held(held) = state else { panic!("not held: {state:?}") };
-    assert!((1..TTL_MS).contains(&held.ttl_ms), "the client need not leave anything of this: {held:?}");
+    assert!((1..TTL_MS).contains(&held.ttl_ms), "the TTL should exclude the drift margin: {held:?}");
     held.grants[0].token
 }
 
@@ -63,7 +65,7 @@ async fn same_request_acquires_and_then_renews() {
     let renewed = server.node.state().lock("default", "a").unwrap().holders[0].lease;
     assert_eq!(server.node.state().renewal_count(renewed), 1);
     assert!(end_hold(&server, 1).await.released);
-    assert!(end_hold(&server, 1).await.released, "who repeats it is told the same");
+    assert!(end_hold(&server, 1).await.released, "a retry gets the same result");
     assert!(server.get("a").await.holders.is_empty());
     assert_eq!(expect_lost(send(&server, hold(1, &["a"])).await.unwrap()).0, v1::LossReason::Released);
 }
@@ -72,7 +74,7 @@ async fn same_request_acquires_and_then_renews() {
 async fn denied_try_lock_returns_holder_and_can_be_retried() {
     let server = Server::start().await;
     send(&server, hold(1, &["a"])).await.unwrap();
-    let State::Refused(rejected) = send(&server, hold(2, &["a"])).await.unwrap() else { panic!("not refused") };
+    let State::Refused(rejected) = send(&server, hold(2, &["a"])).await.unwrap() else { panic!("not rejected") };
     let Some(Reason::Held(held)) = rejected.reason else { panic!("{rejected:?}") };
     assert_eq!((held.holders[0].owner.as_str(), held.waiters), ("holder 1", 0));
     end_hold(&server, 1).await;
@@ -157,7 +159,7 @@ async fn wait_continues_regardless_of_send_number() {
     send(&server, hold(1, &["a"])).await.unwrap();
     for send_number in [1, 1, 0, 3, 2] {
         let again = v1::HoldRequest { send: send_number, ..waiting_hold(2, &["a"], 0) };
-        let State::Waiting(waiting) = send(&server, again).await.unwrap() else { panic!("it waits") };
+        let State::Waiting(waiting) = send(&server, again).await.unwrap() else { panic!("not waiting") };
         assert!(waiting.ttl_ms > 0 && server.queue_length("a") == 1, "{waiting:?}");
     }
 }
@@ -179,7 +181,7 @@ async fn wait_keeps_queue_position_across_polls() {
     send(&server, hold(1, &["a"])).await.unwrap();
     for send_number in 1..=3 {
         let again = v1::HoldRequest { send: send_number, ..waiting_hold(2, &["a"], 0) };
-        let State::Waiting(waiting) = send(&server, again).await.unwrap() else { panic!("it waits") };
+        let State::Waiting(waiting) = send(&server, again).await.unwrap() else { panic!("not waiting") };
         assert_eq!((waiting.ahead, server.queue_length("a")), (0, 1));
         assert!(waiting.ttl_ms > 0);
     }
@@ -211,7 +213,7 @@ async fn long_poll_reports_lock_loss_immediately() {
         expect_lost(with_timeout(poll).await.unwrap().unwrap()),
         (v1::LossReason::Forced, "host-3 burnt down".into())
     );
-    assert!(server.get("a").await.holders.is_empty(), "a hold ends with the first of its locks");
+    assert!(server.get("a").await.holders.is_empty(), "a hold ends when any of its locks is lost");
     assert_eq!(
         expect_lost(send(&server, polling).await.unwrap()),
         (v1::LossReason::Forced, "host-3 burnt down".into())
@@ -269,7 +271,7 @@ async fn responses_do_not_reveal_hold_id() {
     let lease: LeaseId = server.get("a").await.holders[0].lease.parse().unwrap();
     let guessed = v1::EndHoldRequest { id: format!("{:032x}", lease.0) };
     let ended = HoldServiceClient::new(server.channel()).end_hold(guessed).await.unwrap().into_inner();
-    assert!(!ended.released && server.get("a").await.holders.len() == 1, "it is the id of no hold");
+    assert!(!ended.released && server.get("a").await.holders.len() == 1, "a lease id is not a hold id");
 }
 
 fn as_principal<T>(name: &str, message: T) -> Request<T> {

@@ -225,7 +225,7 @@ async fn watch_events_are_throttled_per_principal() {
     while let Ok(Some(message)) = with_timeout(broad.message()).await {
         events += message.events.len();
     }
-    assert!(events < 8 * 64, "{events} events: it pauses for minutes after its first batch");
+    assert!(events < 8 * 64, "{events} events: should be throttled after the first batch");
 }
 
 /// Without a token, this many operations are throttled for more than a minute.

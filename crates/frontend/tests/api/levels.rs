@@ -47,11 +47,7 @@ async fn higher_level_features_are_rejected_until_level_is_raised() {
     let dir = server.shut_down().await;
     let server = ServerConfig { temp_dir: dir, ..ServerConfig::default() }.start().await;
     let reported = status(&server).await;
-    assert_eq!(
-        (reported.level, reported.nodes[0].level_max),
-        (LEVEL_MIN, LEVEL_MAX),
-        "an upgrade alone raises nothing"
-    );
+    assert_eq!((reported.level, reported.nodes[0].level_max), (LEVEL_MIN, LEVEL_MAX), "an upgrade keeps the level");
     let raised = raise_level(&server, 0).await.unwrap();
     assert_eq!((raised.level, raised.level_before), (LEVEL_MAX, LEVEL_MIN));
     server.locks().open_session(open_session(1)).await.unwrap();

@@ -101,7 +101,7 @@ async fn metric_reports_limit_usage_ratio() {
     assert!(text.contains("\nleasehold_limit_use_ratio{namespace=\"\",limit=\"instances_max\"} 0.000001\n"), "{text}");
     server.release("a", grant.token).await;
     let text = http_get(server.http, "/metrics").await;
-    assert!(!text.contains("namespace=\"default\",limit"), "a namespace without leases is not told of: {text}");
+    assert!(!text.contains("namespace=\"default\",limit"), "namespaces without leases are omitted: {text}");
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
 //! Frontend tests over real sockets, mostly against a single-node cluster.
-#![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod access;
 mod bad_input;

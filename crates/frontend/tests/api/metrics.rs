@@ -164,5 +164,5 @@ async fn documented_metrics_match_exported_metrics() {
     let exported: Vec<(String, String)> = exported.map(|(name, kind)| (name.to_owned(), kind.to_owned())).collect();
     let names: BTreeSet<_> = exported.iter().cloned().collect();
     assert_eq!(names.len(), exported.len(), "each has one type: {exported:?}");
-    assert_eq!(names, documented_metrics(), "left: the product, right: docs/reference/metrics.md");
+    assert_eq!(names, documented_metrics(), "left: exported, right: docs/reference/metrics.md");
 }

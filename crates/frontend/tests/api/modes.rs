@@ -40,7 +40,7 @@ async fn readers_share_lock_and_cannot_overtake_queued_writer() {
     server.release("a", second.token).await;
     let writing = expect_granted(with_timeout(writer).await.unwrap().unwrap());
     assert_eq!(writing.grants[0].mode(), v1::Mode::Exclusive);
-    assert!(!writing.confirm, "its session is what counts");
+    assert!(!writing.confirm, "the session's TTL applies");
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn permits_are_counted_and_first_holder_sets_limit() {
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::FailedPrecondition, "LIMIT_CONFLICT".into()));
     let lock = server.get("pool").await;
     assert_eq!((lock.holder_count, lock.holders[1].permits, lock.holders[1].limit), (2, 1, 3));
-    assert_eq!(expect_busy(&server, acquire("pool", None)).await.name, "pool", "nobody holds it alone beside them");
+    assert_eq!(expect_busy(&server, acquire("pool", None)).await.name, "pool", "permits block an exclusive acquire");
 }
 
 #[tokio::test]

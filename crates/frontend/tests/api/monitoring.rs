@@ -51,9 +51,9 @@ fn every_alert_has_action_and_runbook_link() {
     for alert in alerts {
         let name = alert.lines().next().unwrap();
         let value = |key: &str| alert.lines().find_map(|line| line.trim().strip_prefix(key)).unwrap_or_default();
-        assert!(value("action: ").len() > 20, "{name} does not say what to do");
+        assert!(value("action: ").len() > 20, "{name} has no action text");
         let section = value("runbook: docs/runbook.md#");
-        assert!(anchors.contains(section), "{name} leads to #{section}");
+        assert!(anchors.contains(section), "{name}: no section #{section}");
         assert!(page.contains(&format!("| `{name}` |")), "{name} is not in the table of docs/runbook.md");
     }
 }

@@ -17,10 +17,10 @@ fn with_deadline<T>(message: T, time: Duration) -> Request<T> {
 
 fn assert_no_leader<T: std::fmt::Debug>(result: Result<T, Status>) {
     let status = result.unwrap_err();
-    assert!(status.get_details_retry_info().is_some(), "it says when to try again: {status:?}");
+    assert!(status.get_details_retry_info().is_some(), "should have retry info: {status:?}");
     let cause = &status.get_details_error_info().unwrap().metadata["trouble"];
     assert_eq!(&status.get_details_error_info().unwrap().metadata["cause"], cause);
-    assert!(cause.contains("unreachable: node 2 at 127.0.0.1:1"), "it names what is missing: {cause}");
+    assert!(cause.contains("unreachable: node 2 at 127.0.0.1:1"), "should name the down node: {cause}");
     assert!(status.message().contains(cause), "{status:?}");
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::Unavailable, "NO_LEADER".into()));
 }

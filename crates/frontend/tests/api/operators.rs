@@ -74,12 +74,12 @@ async fn cluster_changes_require_cluster_secret() {
     assert_eq!(code_and_reason(cluster.raise_level(v1::RaiseLevelRequest::default()).await), denied);
     assert_eq!(code_and_reason(cluster.remove_node(v1::RemoveNodeRequest { node: 1 }).await), denied);
     assert_eq!(code_and_reason(cluster.transfer_leader(v1::TransferLeaderRequest::default()).await), denied);
-    cluster.set_limits(change_limit("team")).await.expect("a namespace is nobody's yet");
+    cluster.set_limits(change_limit("team")).await.expect("namespaces are still open");
     ClusterServiceClient::new(operator.clone()).set_limits(change_limit("")).await.unwrap();
 
     let entry = change(&operator, grant("app", "lht_app")).await.unwrap().unwrap();
     assert_eq!((entry.name.as_str(), entry.role(), entry.tokens), ("app", v1::AccessRole::Use, 1));
-    let again = change(&operator, grant("app", "lht_app")).await.expect("the first answer may have been lost");
+    let again = change(&operator, grant("app", "lht_app")).await.expect("a retry should succeed");
     assert_eq!(again.unwrap().tokens, 1);
     let other = change(&operator, grant("app", "lht_another")).await;
     assert_eq!(code_and_reason(other), (Code::FailedPrecondition, "CALLER_CONFLICT".to_owned()));
@@ -96,7 +96,7 @@ async fn configured_password_can_be_revoked() {
     let (server, operator) = start(Plaintext::Taken).await;
     assert_eq!(set_over_redis(&server, "a").await, "+OK\r\n+OK\r\n+OK\r\n");
     let listed = list(&operator).await.unwrap();
-    let [password] = listed.entries.as_slice() else { panic!("one is configured: {listed:?}") };
+    let [password] = listed.entries.as_slice() else { panic!("expected one password: {listed:?}") };
     assert!(password.configured && password.name.starts_with("redis:default@team#"), "{password:?}");
     assert_eq!(password.namespaces, ["team"]);
     change(&operator, Change::Revoke(v1::RevokeAccess { name: password.name.clone() })).await.unwrap();
@@ -108,7 +108,7 @@ async fn configured_password_can_be_revoked() {
 async fn tokens_can_be_required_once_all_peers_use_tls() {
     let (server, operator) = start(Plaintext::Refused).await;
     change(&operator, require(true, true)).await.unwrap();
-    assert!(!list(&operator).await.unwrap().required, "it was only asked");
+    assert!(!list(&operator).await.unwrap().required, "only a dry run");
     change(&operator, require(true, false)).await.unwrap();
     let listed = list(&operator).await.unwrap();
     assert!(listed.required && listed.unnamed.is_some_and(|unnamed| unnamed.node_id == 1));

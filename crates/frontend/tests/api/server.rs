@@ -31,9 +31,9 @@ pub(crate) struct Server {
     pub(crate) peer: SocketAddr,
     pub(crate) http: SocketAddr,
     /// Addresses of the dedicated Dapr listeners.
-    #[allow(dead_code, reason = "for the suite of that door")]
+    #[allow(dead_code, reason = "used by that API's suite")]
     pub(crate) dapr: Vec<DaprAddresses>,
-    #[allow(dead_code, reason = "for the suite of that door")]
+    #[allow(dead_code, reason = "used by that API's suite")]
     pub(crate) redis: SocketAddr,
     pub(crate) stop: CancellationToken,
     frontend: JoinHandle<Result<(), FrontendError>>,
@@ -219,7 +219,7 @@ impl Server {
     /// Stops the frontend and leaves the node running.
     pub(crate) async fn stop_frontend(&mut self) {
         self.stop.cancel();
-        tokio::time::timeout(TIMEOUT, &mut self.frontend).await.expect("stops in time").unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, &mut self.frontend).await.expect("stop timed out").unwrap().unwrap();
     }
 }
 
@@ -244,7 +244,7 @@ pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "not in time: {what}");
+    assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "timed out: {what}");
 }
 
 pub(crate) type PendingAcquire = JoinHandle<Result<v1::AcquireResponse, Status>>;
@@ -261,7 +261,7 @@ pub(crate) async fn spawn_waiter(server: &Server, request: v1::AcquireRequest) -
 
 /// Awaits `future`, and panics after `TIMEOUT`.
 pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(TIMEOUT, future).await.expect("in time")
+    tokio::time::timeout(TIMEOUT, future).await.expect("timed out")
 }
 
 pub(crate) fn acquire(name: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
@@ -315,7 +315,7 @@ pub(crate) fn expect_granted(response: v1::AcquireResponse) -> v1::Granted {
 
 /// Returns the status code and error reason of a failed call.
 pub(crate) fn code_and_reason<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
-    let status = result.expect_err("the call fails");
+    let status = result.expect_err("should fail");
     let info = status.get_details_error_info().unwrap_or_else(|| panic!("no ErrorInfo in {status:?}"));
     assert_eq!(info.domain, "leasehold");
     (status.code(), info.reason)
@@ -323,7 +323,7 @@ pub(crate) fn code_and_reason<T: std::fmt::Debug>(result: Result<T, Status>) -> 
 
 /// Returns the field that an `INVALID_ARGUMENT` error reports.
 pub(crate) fn invalid_field<T: std::fmt::Debug>(result: Result<T, Status>) -> String {
-    let status = result.expect_err("the call fails");
+    let status = result.expect_err("should fail");
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     status.get_details_bad_request().expect("a BadRequest").field_violations[0].field.clone()
 }

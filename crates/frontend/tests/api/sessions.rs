@@ -38,7 +38,7 @@ async fn reopening_session_is_idempotent_and_does_not_renew() {
     let lease = |ttl_ms| v1::RenewLease { lease: session_id(2), ttl_ms, exact_for_token: 0 };
     server.locks().renew(renewal(vec![lease(120_000)])).await.unwrap();
     let again = server.locks().open_session(short.clone()).await.unwrap().into_inner();
-    assert!((60_001..=120_000).contains(&again.ttl_ms), "what is left of it: {}", again.ttl_ms);
+    assert!((60_001..=120_000).contains(&again.ttl_ms), "remaining TTL: {}", again.ttl_ms);
     short.owner = "somebody else".into();
     let status = server.locks().open_session(short).await.unwrap_err();
     assert!(status.message().contains(&session_id(2)), "{status:?}");
@@ -69,7 +69,7 @@ async fn session_reports_its_grants_and_waits_and_close_ends_them() {
     assert_eq!(session.grants[1].mode(), v1::Mode::Shared);
     assert!(got.revision > 0);
     let lock = server.get("a").await;
-    assert_eq!(lock.holders[0].owner, "session 1", "an empty owner is the session's");
+    assert_eq!(lock.holders[0].owner, "session 1", "defaults to the session's owner");
     assert_eq!(server.get("held").await.waiters[0].lease, session_id(1));
 
     let close = v1::CloseLeaseRequest { lease: session_id(1) };

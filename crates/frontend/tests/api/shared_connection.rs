@@ -76,7 +76,7 @@ async fn canceled_waits_and_watches_free_connection_slots() {
         for _ in 0..WAITS_MAX / 2 {
             watches.push(with_timeout(locks.watch(watch())).await.unwrap());
         }
-        assert!(with_timeout(locks.watch(watch())).await.is_err(), "it is full");
+        assert!(with_timeout(locks.watch(watch())).await.is_err(), "at the limit");
         waits.iter().for_each(JoinHandle::abort);
         drop(watches);
         eventually("nobody waits", || server.queue_length("hot") == 0).await;

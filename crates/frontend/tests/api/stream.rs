@@ -46,11 +46,11 @@ impl ConnectStream {
             if let Some(body) = self.buffered.get_mut(&id).and_then(VecDeque::pop_front) {
                 return body;
             }
-            let message = with_timeout(self.responses.message()).await.unwrap().expect("the stream goes on");
+            let message = with_timeout(self.responses.message()).await.unwrap().expect("the stream ended");
             for answer in message.answers {
                 let body = answer.answer.unwrap();
                 let buffered = self.buffered.entry(answer.id).or_default();
-                assert!(buffered.is_empty() || matches!(buffered.back(), Some(Body::Watch(_))), "answered twice");
+                assert!(buffered.is_empty() || matches!(buffered.back(), Some(Body::Watch(_))), "duplicate response");
                 buffered.push_back(body);
             }
         }
@@ -59,7 +59,7 @@ impl ConnectStream {
     pub(crate) async fn error(&mut self, id: u64) -> v1::Error {
         match self.response(id).await {
             Body::Error(error) => error,
-            other => panic!("no error: {other:?}"),
+            other => panic!("not an error: {other:?}"),
         }
     }
 

@@ -67,7 +67,7 @@ impl ThreeNodeCluster {
         self.follower.link.send_replace(LinkState::Slow);
         let before = self.follower.server.node.read_index_requests();
         calls.await;
-        assert_eq!(self.follower.server.node.read_index_requests() - before, 0, "read barriers of {what}");
+        assert_eq!(self.follower.server.node.read_index_requests() - before, 0, "read barriers for {what}");
     }
 }
 

@@ -31,7 +31,7 @@ async fn successive_grants_have_increasing_tokens() {
     let got = server.locks().get(v1::GetRequest { name: "a".into(), ..Default::default() }).await.unwrap();
     let lock = got.into_inner().lock.unwrap();
     assert_eq!(lock.namespace, "default");
-    assert_eq!(lock.holders[0].token, second.token, "a late release harms nobody");
+    assert_eq!(lock.holders[0].token, second.token, "a late release is harmless");
 }
 
 #[tokio::test]
@@ -182,7 +182,7 @@ async fn contended_locks_are_listed_by_longest_wait() {
     }
     assert_eq!(pages, [vec![("b/3".into(), 2), ("b/1".into(), 1)], vec![("b/4".into(), 1)]]);
     let uncontended = server.locks().list(list_request("b/2", String::new())).await.unwrap().into_inner();
-    assert_eq!((uncontended.locks.len(), uncontended.next_page_token.as_str()), (0, ""), "nobody waits for it");
+    assert_eq!((uncontended.locks.len(), uncontended.next_page_token.as_str()), (0, ""), "it has no waiters");
 
     let by_name = v1::ListRequest { page_size: 1, ..Default::default() };
     let by_name = server.locks().list(by_name).await.unwrap().into_inner();
@@ -225,7 +225,7 @@ async fn repeated_release_returns_loss_reason_of_own_shared_grant() {
     let mut stream = ConnectStream::open(&server).await;
     let locks = ends.map(|(grant, _)| v1::HeldLock { name: "a".into(), token: grant.token }).to_vec();
     stream.send(vec![(1, OperationKind::Release(v1::ReleaseRequest { locks, ..Default::default() }))]).await;
-    let Answer::Release(again) = stream.response(1).await else { panic!("no answer to a release") };
+    let Answer::Release(again) = stream.response(1).await else { panic!("not a release response") };
     assert_eq!(again.locks.iter().map(v1::ReleasedLock::reason).collect::<Vec<_>>(), ends.map(|(_, reason)| reason));
 }
 

@@ -21,7 +21,7 @@ async fn release_grants_lock_to_first_waiter() {
     server.release("a", grant.token).await;
     let granted = expect_granted(with_timeout(first).await.unwrap().unwrap());
     assert!(granted.grants[0].token > grant.token);
-    assert_eq!((granted.confirm, granted.ttl_ms), (true, 0), "nothing can be counted from the send of a wait");
+    assert_eq!((granted.confirm, granted.ttl_ms), (true, 0), "a grant after a wait must be confirmed");
     assert!(!second.is_finished());
     assert_eq!(server.queue_length("a"), 1);
 }
@@ -98,7 +98,7 @@ async fn later_attempt_supersedes_waiting_call() {
     assert_eq!(superseded, (Code::Aborted, "SUPERSEDED".into()));
     let attempt = || server.node.state().request(RequestId { client: 0xC1, counter: 1 });
     eventually("re-armed", || attempt() == RequestView::Waiting { attempt: 2 }).await;
-    assert_eq!(server.queue_length("a"), 1, "one request has one place");
+    assert_eq!(server.queue_length("a"), 1, "a request is queued once");
     server.release("a", grant.token).await;
     expect_granted(with_timeout(second).await.unwrap().unwrap());
 }
@@ -160,7 +160,7 @@ async fn shutdown_ends_calls_but_keeps_waiters_queued() {
     let waiter = spawn_waiter(&server, request).await;
     server.stop_frontend().await;
     assert_eq!(code_and_reason(with_timeout(waiter).await.unwrap()), (Code::Unavailable, "STOPPING".into()));
-    assert_eq!(server.queue_length("a"), 1, "the client finds its place through another node");
+    assert_eq!(server.queue_length("a"), 1, "the wait can resume on another node");
 }
 
 /// If the wait stayed queued, it would be granted the lock, and the client's retry would queue behind it.

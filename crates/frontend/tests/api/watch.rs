@@ -41,9 +41,9 @@ fn resume_after(revision: v1::Revision, request: v1::WatchRequest) -> v1::WatchR
 impl Watch {
     async fn try_open(server: &Server, request: v1::WatchRequest) -> Result<Self, Status> {
         let mut messages = server.locks().watch(request).await?.into_inner();
-        let first = with_timeout(messages.message()).await?.expect("a watch begins with a message");
+        let first = with_timeout(messages.message()).await?.expect("no first watch message");
         assert!(first.events.is_empty() && first.progress.is_none());
-        Ok(Self { messages, from: first.from.expect("that tells from where on"), events: Vec::new() })
+        Ok(Self { messages, from: first.from.expect("no start revision"), events: Vec::new() })
     }
 
     async fn open(server: &Server, request: v1::WatchRequest) -> Self {
@@ -52,8 +52,8 @@ impl Watch {
 
     async fn try_next(&mut self) -> Result<v1::WatchEvent, Status> {
         while self.events.is_empty() {
-            let message = with_timeout(self.messages.message()).await?.expect("a watch does not end by itself");
-            assert!(message.from.is_none(), "that is told once");
+            let message = with_timeout(self.messages.message()).await?.expect("the watch ended unexpectedly");
+            assert!(message.from.is_none(), "sent only once");
             self.events = message.events;
         }
         Ok(self.events.remove(0))
@@ -128,7 +128,7 @@ async fn events_arrive_in_order_with_all_fields() {
     assert_eq!((events[8].lease.as_str(), events[8].reason()), (&*session_id(1), v1::LossReason::LeaseClosed));
     let revisions: Vec<_> = events.iter().map(|e| e.revision.unwrap()).map(|r| (r.index, r.ordinal)).collect();
     assert!(revisions.is_sorted_by(|a, b| a < b), "{revisions:?}");
-    assert!(revisions[0].0 > watch.from.index, "what was before the watch is not told");
+    assert!(revisions[0].0 > watch.from.index, "earlier events are not delivered");
     assert!(events.is_sorted_by_key(|event| event.at_ms));
 }
 
@@ -246,19 +246,19 @@ async fn slow_watcher_is_disconnected_without_affecting_others() {
         match with_timeout(slow.message()).await {
             Ok(Some(message)) => {
                 for event in message.events {
-                    assert_eq!(event.version, count + 1, "no gap in what was told");
+                    assert_eq!(event.version, count + 1, "no gap in the events");
                     (seen, count) = (event.revision.unwrap(), event.version);
                 }
             }
-            Ok(None) => panic!("it ended without a word"),
+            Ok(None) => panic!("ended without an error"),
             Err(status) => break status,
         }
     };
-    assert!(count < 500, "it was told of {count}");
+    assert!(count < 500, "received {count} events");
     let info = status.get_details_error_info().unwrap();
     assert_eq!((status.code(), info.reason.as_str()), (Code::ResourceExhausted, "WATCH_TOO_SLOW"));
     let reported_index: u64 = info.metadata["revision_index"].parse().unwrap();
-    assert!(reported_index >= seen.index && reported_index < seen.index + 64, "it had {seen:?}: {status:?}");
+    assert!(reported_index >= seen.index && reported_index < seen.index + 64, "last seen {seen:?}: {status:?}");
     server.release("a", grant.token).await;
     assert_eq!(quick.next().await.r#type(), Type::Released);
 }
@@ -332,7 +332,7 @@ async fn watch_resumes_after_crash() {
     let server = ServerConfig { temp_dir: dir, tuning, ..ServerConfig::default() }.start().await;
     let mut resumed = Watch::open(&server, resume_after(seen.revision.unwrap(), watch_all())).await;
     for expected in rest {
-        assert_eq!(resumed.next().await, expected, "the same events under the same revisions");
+        assert_eq!(resumed.next().await, expected, "the same events with the same revisions");
     }
     let (grant, _) = server.hold("d").await;
     assert_eq!(resumed.read(1).await, [event(Type::Granted, "d", grant.token)]);

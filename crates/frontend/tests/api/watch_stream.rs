@@ -19,13 +19,13 @@ impl ConnectStream {
     /// Starts a watch and returns its starting revision.
     async fn watch(&mut self, id: u64, name: &str) -> v1::Revision {
         self.send(vec![(id, watch(name))]).await;
-        self.watch_response(id).await.from.expect("the first message tells from where on")
+        self.watch_response(id).await.from.expect("no start revision in the first message")
     }
 
     async fn watch_response(&mut self, id: u64) -> v1::WatchResponse {
         match self.response(id).await {
             Body::Watch(response) => response,
-            other => panic!("not of a watch: {other:?}"),
+            other => panic!("not a watch response: {other:?}"),
         }
     }
 
@@ -56,7 +56,7 @@ async fn watch_streams_events_until_stopped() {
     let get = OperationKind::Get(v1::GetRequest { name: "a".into(), ..Default::default() });
     stream.send(vec![(9, get)]).await;
     assert!(matches!(stream.response(9).await, Body::Get(_)));
-    assert_eq!((stream.unread_count(7), stream.unread_count(8)), (0, 0), "no word of either afterwards");
+    assert_eq!((stream.unread_count(7), stream.unread_count(8)), (0, 0), "no further messages for either");
 
     // The id can be reused.
     let from = stream.watch(7, "b").await;
@@ -101,7 +101,7 @@ async fn invalid_and_excess_watches_do_not_affect_others() {
     assert_eq!((gone.code, gone.reason.as_str()), (Code::OutOfRange.into(), "REVISION_GONE"));
     assert!(gone.revision.is_some_and(|oldest| oldest.index > 1), "{gone:?}");
     let (grant, _) = server.hold("a").await;
-    assert_eq!(stream.events(1).await[0].token, grant.token, "the first one goes on, the duplicate changed nothing");
+    assert_eq!(stream.events(1).await[0].token, grant.token, "a duplicate does not affect the first watch");
 }
 
 #[tokio::test]
@@ -132,7 +132,7 @@ async fn stopped_watches_discard_their_backlog() {
             }
         };
         assert_eq!(error.reason, "WATCH_STOPPED");
-        assert!(event_count < 700, "it was told of {event_count}");
+        assert!(event_count < 700, "got {event_count} events");
     }
     assert!(matches!(stream.response(3).await, Body::Get(_)));
     assert_eq!(watches.map(|id| stream.unread_count(id)), [0; 3]);

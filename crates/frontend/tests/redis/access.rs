@@ -21,7 +21,7 @@ async fn token_works_as_password_for_any_user() {
     server.grant_access("billing", "lht_billing", Role::Use, &["billing*"]).await;
     assert_eq!(anonymous.call("SET old me NX PX 60000").await, ok());
     assert!(anonymous.call("AUTH lht_nobody").await.error().starts_with("WRONGPASS"));
-    assert!(anonymous.call("AUTH default lht_nobody").await.error().starts_with("WRONGPASS"), "not any password");
+    assert!(anonymous.call("AUTH default lht_nobody").await.error().starts_with("WRONGPASS"), "an unknown password");
 
     let mut worker = RespClient::connect_to(&server).await;
     assert_eq!(worker.call("AUTH lht_worker").await, ok());
@@ -42,7 +42,7 @@ async fn token_works_as_password_for_any_user() {
         let rejected = anonymous.call(rejected).await;
         assert!(rejected.error().starts_with("NOAUTH") && rejected.error().contains("access grant"), "{rejected:?}");
     }
-    assert_eq!(anonymous.eval(EXTEND, &["old"], &["me", "50000"]).await, Value::Integer(1), "it may keep what it has");
+    assert_eq!(anonymous.eval(EXTEND, &["old"], &["me", "50000"]).await, Value::Integer(1), "it can still renew");
     assert_eq!(anonymous.eval(RELEASE, &["old"], &["me"]).await, Value::Integer(1));
     server.change_access(ChangeAccess::Revoke { name: "worker".into() }).await;
     assert!(worker.call("SET b me NX PX 60000").await.error().starts_with("WRONGPASS"));
@@ -121,7 +121,7 @@ async fn expensive_scripts_are_throttled_but_lock_scripts_are_not() {
     }
     let mut replies: FuturesUnordered<_> = clients.iter_mut().map(RespClient::reply).collect();
     loop {
-        match replies.next().await.expect("one of them is rejected") {
+        match replies.next().await.expect("one should be rejected") {
             Value::Integer(1_000) => {}
             rejected => break assert!(rejected.error().contains("expensive_scripts_max"), "{rejected:?}"),
         }

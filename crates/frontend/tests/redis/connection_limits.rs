@@ -29,7 +29,7 @@ async fn connection_over_limit_gets_error_and_is_closed() {
         }
         tokio::task::yield_now().await;
     }
-    assert!(disconnected, "its place is free");
+    assert!(disconnected, "the connection should close");
     assert_eq!(RespClient::connect_to(&server).await.call("PING").await, Value::Status("PONG".into()));
 }
 
@@ -59,7 +59,7 @@ async fn client_that_does_not_read_is_disconnected() {
         }
         std::io::Result::Ok(())
     };
-    assert!(with_timeout(flood).await.is_err(), "the server reads no further, and then cuts it");
+    assert!(with_timeout(flood).await.is_err(), "the server stops reading, then disconnects");
     assert_eq!(RespClient::connect_to(&server).await.call("PING").await, Value::Status("PONG".into()));
 }
 

@@ -23,11 +23,11 @@ async fn lock_commands_are_rejected_after_failed_select() {
         );
     }
     assert!(client.eval(release, &["k"], &[]).await.error().starts_with(WRONG_DATABASE_ERROR));
-    assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "pools ask for it");
-    assert!(client.call("INFO server").await.text().contains("redis_version"), "and libraries for this");
+    assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "pools need PING");
+    assert!(client.call("INFO server").await.text().contains("redis_version"), "libraries need INFO");
     assert!(matches!(client.call("HELLO 3").await, Value::Map(_)));
-    assert!(client.call("GET k").await.error().starts_with(WRONG_DATABASE_ERROR), "the protocol changes nothing");
-    assert_eq!(RespClient::connect_to(&server).await.call("SET k me NX PX 60000").await, ok(), "nothing was taken");
+    assert!(client.call("GET k").await.error().starts_with(WRONG_DATABASE_ERROR), "same error under RESP3");
+    assert_eq!(RespClient::connect_to(&server).await.call("SET k me NX PX 60000").await, ok(), "nothing was acquired");
 
     assert_eq!(client.call("SELECT 0").await, ok());
     assert_eq!(client.call("EXISTS k").await, Value::Integer(1));
@@ -46,7 +46,7 @@ async fn transaction_on_another_database_is_aborted() {
     assert_eq!(client.call("SELECT 3").await.error(), "ERR DB index is out of range");
     assert_eq!(client.call("SET k me NX PX 60000").await, Value::Status("QUEUED".into()));
     assert!(client.call("EXEC").await.error().starts_with("EXECABORT "));
-    assert_eq!(client.call("EXISTS k").await, Value::Integer(0), "it is where it was");
+    assert_eq!(client.call("EXISTS k").await, Value::Integer(0), "same database");
 
     client.call("SELECT 3").await;
     assert_eq!(client.call("MULTI").await, ok());

@@ -40,7 +40,7 @@ impl ApplyBlocker {
                 drop(runtime.spawn(async {}));
                 released.recv_timeout(Duration::from_millis(10)).is_ok()
             };
-            assert!((0..3_000).any(is_released), "held for longer than a test takes");
+            assert!((0..3_000).any(is_released), "the lock was never released");
         });
         blocked_rx.recv().unwrap();
         Self { release, thread }
@@ -82,7 +82,7 @@ async fn wait_until_command_read(client: &mut RespClient, before: u64) {
     let mut own = 1;
     while commands_processed(client).await == before + own {
         own += 1;
-        assert!(own < 100_000, "it was never read");
+        assert!(own < 100_000, "the command was never read");
         tokio::task::yield_now().await;
     }
 }
@@ -109,7 +109,7 @@ async fn acquire_and_disconnect(
         lost.is_some() && is_free(server, "k")
     })
     .await;
-    assert!(next_token(server, "after").await > before + 1, "it was granted in between");
+    assert!(next_token(server, "after").await > before + 1, "a grant was made meanwhile");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,7 +27,7 @@ async fn resp2_connection_commands_are_supported() {
     assert!(info.contains(&format!("id={id} ")) && info.contains("name=worker-7"), "{info}");
     assert!(info.contains("lib-name=redis-py") && info.contains("lib-ver=5.0.0"), "{info}");
     assert!(RespClient::connect_to(&server).await.call("CLIENT ID").await.integer() > id);
-    assert!(client.call("CLIENT MAINT_NOTIFICATIONS ON").await.error().starts_with("ERR"), "and it goes on");
+    assert!(client.call("CLIENT MAINT_NOTIFICATIONS ON").await.error().starts_with("ERR"), "unsupported subcommand");
     assert!(matches!(client.call("COMMAND").await, Value::Array(commands) if commands.len() > 20));
     assert!(client.call("FLUSHALL").await.error().starts_with("ERR unknown command"));
 }
@@ -70,7 +70,7 @@ async fn hello_switches_between_resp2_and_resp3() {
     assert!(matches!(client.call("HELLO 2").await, Value::Array(flat) if flat.len() == 14));
     assert_eq!(client.call("HELLO 3").await, Value::Map(hello));
     assert_eq!(client.call("RESET").await, Value::Status("RESET".into()));
-    assert!(matches!(client.call("HELLO").await, Value::Array(_)), "as it began");
+    assert!(matches!(client.call("HELLO").await, Value::Array(_)), "back to RESP2");
     assert_eq!(client.call("QUIT").await, ok());
     assert!(client.is_closed().await);
 }

@@ -6,7 +6,7 @@ use crate::server::acquire;
 #[tokio::test]
 async fn owner_can_extend_and_release_with_ifeq() {
     let (server, mut client) = start_and_connect().await;
-    assert_eq!(client.call("SET k me PX 600000 IFEQ me").await, Value::Nil, "it takes nothing");
+    assert_eq!(client.call("SET k me PX 600000 IFEQ me").await, Value::Nil, "acquires nothing");
     assert_eq!(client.call("DELEX k IFEQ me").await, Value::Integer(0));
     client.call("SET k me NX PX 60000").await;
     let token = server.get("k").await.holders[0].token;
@@ -18,10 +18,10 @@ async fn owner_can_extend_and_release_with_ifeq() {
     assert!(client.call("PTTL k").await.integer() > 300_000);
     assert_eq!(client.call("set k me ifeq me get ex 3600").await, bulk("me"));
     assert!(client.call("PTTL k").await.integer() > 3_000_000);
-    assert_eq!(server.get("k").await.holders[0].token, token, "one hold all the time");
+    assert_eq!(server.get("k").await.holders[0].token, token, "the token is unchanged");
     assert_eq!(client.call("DELEX k IFEQ you").await, Value::Integer(0));
     assert_eq!(client.call("EXISTS k").await, Value::Integer(1));
-    assert_eq!(client.call("DELEX k IFEQ me").await, Value::Integer(1), "the policy for DEL asks for this comparison");
+    assert_eq!(client.call("DELEX k IFEQ me").await, Value::Integer(1), "IFEQ satisfies the owner check for DEL");
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
 }
 

@@ -25,7 +25,7 @@ async fn key_maps_to_lock_and_value_to_owner() {
     assert!((1..=60).contains(&other.call("TTL jobs/1").await.integer()));
     assert_eq!(other.call("PTTL jobs/2").await, Value::Integer(-2));
     assert_eq!(other.call("MGET jobs/1 jobs/2").await, Value::Array(vec![bulk("me"), Value::Nil]));
-    assert_eq!(other.call("DEL jobs/2").await, Value::Integer(0), "nobody's is nobody's loss");
+    assert_eq!(other.call("DEL jobs/2").await, Value::Integer(0), "DEL of a free lock is a no-op");
     server.release("jobs/1", holder.token).await;
     assert_eq!(other.call("GET jobs/1").await, Value::Nil);
     assert_eq!(other.call("SET jobs/1 you NX EX 60").await, ok());
@@ -35,7 +35,7 @@ async fn key_maps_to_lock_and_value_to_owner() {
 async fn ttl_is_set_exactly_and_expires_lock() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(client.call("SET k me NX PX 60000").await, ok());
-    assert_eq!(client.call("PEXPIRE k 3600000").await, Value::Integer(1), "longer needs no comparison");
+    assert_eq!(client.call("PEXPIRE k 3600000").await, Value::Integer(1), "extending needs no owner check");
     assert!(client.call("PTTL k").await.integer() > 3_000_000);
     assert_eq!(client.call("SET k me XX PX 100").await, ok(), "its owner may shorten it");
     assert_eq!(client.call("SET free me XX PX 60000").await, Value::Nil);
@@ -57,7 +57,7 @@ async fn pttl_decreases_between_log_entries() {
         }
         before = left;
     }
-    panic!("it only ever jumps: {before}");
+    panic!("TTL never counted down: {before}");
 }
 
 #[tokio::test]

@@ -79,14 +79,14 @@ async fn multi_key_scripts_acquire_extend_and_release() {
     let leases: Vec<_> = [server.get("a").await, server.get("b").await, server.get("c").await]
         .map(|lock| lock.holders[0].lease.clone())
         .into();
-    assert!(leases.iter().all(|lease| *lease == leases[0]), "one acquire: {leases:?}");
+    assert!(leases.iter().all(|lease| *lease == leases[0]), "one shared lease: {leases:?}");
     assert_eq!(client.eval(EXTEND_ALL, &["c", "a", "b"], &["me", "600000"]).await, Value::Integer(3));
     assert!(client.call("PTTL b").await.integer() > 300_000);
 
     let partly = client.eval(EXTEND_ALL, &["a", "b"], &["me", "600000"]).await;
     assert!(partly.error().contains("acquired as one of 3 locks"), "{partly:?}");
     assert_eq!(client.eval(RELEASE_OWNED, &["c", "b"], &["me"]).await, Value::Integer(2));
-    assert_eq!(client.eval(EXTEND_ALL, &["a"], &["me", "700000"]).await, Value::Integer(1), "alone by now");
+    assert_eq!(client.eval(EXTEND_ALL, &["a"], &["me", "700000"]).await, Value::Integer(1), "the only lock left");
     client.call("SET b you NX PX 60000").await;
     assert_eq!(client.eval(RELEASE_OWNED, &["a", "b", "c"], &["me"]).await, Value::Integer(1));
     assert_eq!(client.call("GET b").await, bulk("you"));
@@ -99,7 +99,7 @@ async fn duplicate_key_refers_to_one_lock() {
     assert_eq!(client.eval(EXTEND_ALL, &["a", "a"], &["me", "600000"]).await, Value::Integer(2));
     assert!(client.call("PTTL a").await.integer() > 300_000);
     let released = client.eval(RELEASE_OWNED, &["a", "a"], &["me"]).await;
-    assert_eq!(released, Value::Integer(1), "the second time it was gone");
+    assert_eq!(released, Value::Integer(1), "a duplicate key counts once");
 }
 
 /// Acquires and releases a lock `rounds` times, and checks mutual exclusion.
@@ -108,7 +108,7 @@ async fn contend(mut client: RespClient, owner: String, in_critical_section: Arc
         while client.call(&format!("SET contended {owner} NX PX 600000")).await != ok() {
             tokio::task::yield_now().await;
         }
-        assert!(!in_critical_section.swap(true, Ordering::SeqCst), "two had it");
+        assert!(!in_critical_section.swap(true, Ordering::SeqCst), "two holders");
         tokio::task::yield_now().await;
         in_critical_section.store(false, Ordering::SeqCst);
         assert_eq!(client.eval(RELEASE, &["contended"], &[&owner]).await, Value::Integer(1));

@@ -23,7 +23,7 @@ async fn lock_commands_return_generic_error_without_quorum() {
         assert!(rejected.error().starts_with("ERR no leader"), "{rejected:?}");
         assert!(rejected.error().contains("unreachable: node 2 at 127.0.0.1:1"), "{rejected:?}");
     }
-    assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "the connection lives on");
+    assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "the connection stays open");
 }
 
 /// Applications share a connection, so commands that arrive while the first one waits for a leader must not each wait
@@ -40,5 +40,5 @@ async fn pipelined_commands_time_out_together_without_leader() {
             assert!(client.reply().await.error().contains("leader"));
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), all).await.expect("they end together");
+    tokio::time::timeout(Duration::from_secs(60), all).await.expect("all should finish");
 }

@@ -111,5 +111,5 @@ async fn interrupted_pipeline_executes_only_a_prefix() {
             partial_runs += u32::from(is_disconnected && !released.is_empty() && released.len() < LOCKS as usize);
         }
     }
-    assert!(partial_runs > 0, "each was over before its client went");
+    assert!(partial_runs > 0, "no pipeline was interrupted");
 }

@@ -63,7 +63,7 @@ async fn missing_ttl_or_owner_check_is_rejected_by_default() {
         assert!(rejected.error().contains("del-without-owner-check"), "{words}: {rejected:?}");
     }
     assert!(client.call("PTTL k").await.integer() > 300_000);
-    assert_eq!(client.call("SET k you NX").await, Value::Nil, "held is held, whatever was asked for");
+    assert_eq!(client.call("SET k you NX").await, Value::Nil, "a held lock returns nil even without a TTL");
     let metrics = crate::wire::http_get(server.http, "/metrics").await;
     for kind in ["set_without_ttl", "del_without_owner_check", "expire_without_owner_check"] {
         assert!(metrics.contains(&format!("leasehold_redis_refused_total{{kind=\"{kind}\"}}")), "{metrics}");
@@ -86,7 +86,7 @@ async fn allowed_unsafe_commands_are_executed_counted_and_audited() {
     client.call("AUTH ann p").await;
     assert_eq!(client.call("SET allowed me NX").await, ok());
     let left = client.call("PTTL allowed").await.integer();
-    assert!((80_000_000..=86_400_000).contains(&left), "the longest there is, {left}");
+    assert!((80_000_000..=86_400_000).contains(&left), "expected the max TTL: {left}");
     assert_eq!(client.call("PEXPIRE allowed 60000").await, Value::Integer(1));
     assert_eq!(client.call("DEL allowed").await, Value::Integer(1));
     assert_eq!(client.call("DEL allowed").await, Value::Integer(0));
@@ -123,7 +123,7 @@ async fn cap_policy_sets_ttl_of_locks_without_one() {
     assert!((1..=90_000).contains(&client.call("PTTL capped").await.integer()));
     assert_eq!(log.audit_lines("capped").len(), 1);
     assert_eq!(client.call("SET ended me NX PX 60000").await, ok());
-    assert!(log.audit_lines("ended").is_empty(), "an ordinary lock is not news");
+    assert!(log.audit_lines("ended").is_empty(), "an ordinary lock is not audited");
 }
 
 /// Modeled on Laravel's lock refresh script.
@@ -143,7 +143,7 @@ async fn persist_is_rejected_by_default() {
         assert!(rejected.error().contains("set-without-ttl"), "{rejected:?}");
     }
     assert!((1..=60_000).contains(&client.call("PTTL k").await.integer()));
-    assert_eq!(client.eval(REFRESH, &["k"], &["me", "600"]).await, Value::Integer(1), "it is not reached");
+    assert_eq!(client.eval(REFRESH, &["k"], &["me", "600"]).await, Value::Integer(1), "the policy does not apply");
     assert!(client.call("PTTL k").await.integer() > 300_000);
 }
 

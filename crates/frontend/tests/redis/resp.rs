@@ -33,21 +33,21 @@ impl Value {
     pub(crate) fn error(&self) -> &str {
         match self {
             Self::Error(text) => text,
-            other => panic!("{other:?} is no error"),
+            other => panic!("not an error: {other:?}"),
         }
     }
 
     pub(crate) fn integer(&self) -> i64 {
         match self {
             Self::Integer(number) => *number,
-            other => panic!("{other:?} is no integer"),
+            other => panic!("not an integer: {other:?}"),
         }
     }
 
     pub(crate) fn text(&self) -> String {
         match self {
             Self::Bulk(bytes) => String::from_utf8(bytes.clone()).unwrap(),
-            other => panic!("{other:?} is no text"),
+            other => panic!("not text: {other:?}"),
         }
     }
 }
@@ -168,7 +168,7 @@ impl RespClient {
                 }
                 Value::Map(pairs)
             }
-            _ => panic!("no reply begins like {line:?}"),
+            _ => panic!("unknown reply type: {line:?}"),
         })
     }
 }

@@ -114,5 +114,5 @@ async fn script_cache_is_limited_in_bytes() {
     let exists = client.call(&format!("SCRIPT EXISTS {first} {second}")).await;
     assert_eq!(exists, Value::Array(vec![Value::Integer(0), Value::Integer(1)]));
     let body = format!("return {}1", " ".repeat(30));
-    assert_eq!(client.eval(&body, &[], &[]).await, Value::Integer(1), "understood, and not remembered");
+    assert_eq!(client.eval(&body, &[], &[]).await, Value::Integer(1), "runs, but is not cached");
 }

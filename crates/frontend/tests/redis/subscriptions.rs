@@ -32,10 +32,10 @@ async fn subscriber_is_notified_of_any_release_or_expiry() {
     for key in ["other:job", "spring:job"] {
         assert_eq!(client.eval(unlock, &[key], &["me", "spring-channel:spring:job"]).await, Value::Integer(1));
     }
-    assert_eq!(waiter.reply().await, notification("spring:job"), "and not of the other one");
+    assert_eq!(waiter.reply().await, notification("spring:job"), "only the subscribed lock");
 
     client.call("SET spring:short me NX PX 100").await;
-    assert_eq!(waiter.reply().await, notification("spring:short"), "it ran out");
+    assert_eq!(waiter.reply().await, notification("spring:short"), "it expired");
     let granted = server.acquire_now(acquire("spring:native", None)).await;
     server.release("spring:native", granted.token).await;
     assert_eq!(waiter.reply().await, notification("spring:native"));
@@ -43,7 +43,7 @@ async fn subscriber_is_notified_of_any_release_or_expiry() {
     assert_eq!(waiter.call("SET spring:job me NX PX 60000").await, ok());
     assert_eq!(waiter.call("PUNSUBSCRIBE").await, subscription_reply("punsubscribe", bulk(pattern), 0));
     assert_eq!(waiter.call("DELEX spring:job IFEQ me").await, Value::Integer(1));
-    assert_eq!(waiter.call("PING").await, Value::Status("PONG".into()), "told no more");
+    assert_eq!(waiter.call("PING").await, Value::Status("PONG".into()), "unsubscribed");
 }
 
 #[tokio::test]

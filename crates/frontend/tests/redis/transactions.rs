@@ -50,7 +50,7 @@ async fn discarded_transaction_acquires_nothing() {
     assert_eq!(
         RespClient::connect_to(&server).await.call("EXISTS stock").await,
         Value::Integer(0),
-        "nor by a client that is gone"
+        "not run after a disconnect"
     );
 }
 
@@ -122,7 +122,7 @@ async fn rejected_command_aborts_transaction() {
     assert_eq!(client.call("MULTI").await, ok());
     assert_eq!(client.call("MULTI").await.error(), "ERR MULTI calls can not be nested");
     assert_eq!(client.call("WATCH k").await.error(), "ERR WATCH inside MULTI is not allowed");
-    assert_eq!(client.call("EXEC").await, Value::Array(vec![]), "neither is a command of the transaction");
+    assert_eq!(client.call("EXEC").await, Value::Array(vec![]), "neither command was queued");
     assert_eq!(client.call("MULTI").await, ok());
     assert_eq!(client.call("RESET").await, Value::Status("RESET".into()));
     assert_eq!(client.call("SET k me NX PX 60000").await, ok());
@@ -172,7 +172,7 @@ async fn watch_and_get_count_as_owner_check() {
     client.call("GET k").await;
     assert_eq!(other.call("DELEX k IFEQ me").await, Value::Integer(1));
     assert_eq!(other.call("SET k you NX PX 60000").await, ok());
-    assert_eq!(exec(&mut client, &["DEL k"]).await, Value::Nil, "it has changed hands");
+    assert_eq!(exec(&mut client, &["DEL k"]).await, Value::Nil, "the holder changed");
     assert_eq!(other.call("GET k").await, bulk("you"));
     let not_watched = exec(&mut client, &["DEL k"]).await;
     assert!(not_watched.error().contains("without comparing its owner"), "a watch ends with EXEC: {not_watched:?}");
@@ -226,10 +226,6 @@ async fn exec_returns_generic_error_without_quorum() {
     let executed = exec(&mut client, &["SET k me NX PX 60000"]).await;
     assert!(executed.error().starts_with("ERR ") && executed.error().contains("leader"), "{executed:?}");
     assert!(client.call("WATCH k").await.error().contains("leader"));
-    assert_eq!(
-        exec(&mut client, &["PING"]).await.error().split(' ').next(),
-        Some("ERR"),
-        "what is watched has to be looked at"
-    );
+    assert_eq!(exec(&mut client, &["PING"]).await.error().split(' ').next(), Some("ERR"), "watched keys must be read");
     assert_eq!(exec(&mut client, &["PING"]).await, Value::Array(vec![Value::Status("PONG".into())]));
 }

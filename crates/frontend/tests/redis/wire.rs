@@ -68,8 +68,8 @@ async fn commands_sent_before_half_close_get_replies() {
     client.stream.shutdown().await.unwrap();
     assert_eq!(client.reply().await, ok());
     assert_eq!(client.reply().await, bulk("me"));
-    assert!(client.is_closed().await, "half a request is none");
-    assert_eq!(server.get("k").await.holders[0].owner, "me", "its client has heard of it");
+    assert!(client.is_closed().await, "a partial request is dropped");
+    assert_eq!(server.get("k").await.holders[0].owner, "me", "a delivered grant is kept");
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn protocol_error_is_reported_and_closes_connection() {
         assert!(rejected.error().starts_with("ERR Protocol error"), "{garbage:?}: {rejected:?}");
         assert!(client.is_closed().await, "{garbage:?}");
     }
-    assert_eq!(first.call("PING").await, Value::Status("PONG".into()), "others are not concerned");
+    assert_eq!(first.call("PING").await, Value::Status("PONG".into()), "others are unaffected");
 }
 
 #[tokio::test]

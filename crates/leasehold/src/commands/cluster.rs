@@ -150,7 +150,7 @@ mod tests {
         let node = |id, up, version: &str| NodeStatus { id, up, version: version.to_owned(), ..Default::default() };
         let describe = |nodes: &[NodeStatus]| build_mismatch_text(nodes).unwrap_or_default();
         assert_eq!(describe(&[node(1, true, "1.2.0"), node(2, true, "1.2.0"), node(3, false, "")]), "");
-        assert_eq!(describe(&[node(1, true, ""), node(2, true, "")]), "", "an old node answers for all of them");
+        assert_eq!(describe(&[node(1, true, ""), node(2, true, "")]), "", "an old node omits all versions");
         let mixed = [node(1, true, "1.2.0"), node(2, true, "1.1.0"), node(3, true, "1.2.0")];
         assert_eq!(describe(&mixed), "1.1.0 (node 2), 1.2.0 (nodes 1, 3)");
         let old = [node(1, true, ""), node(2, true, "1.2.0")];

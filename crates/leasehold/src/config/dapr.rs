@@ -233,7 +233,7 @@ mod tests {
         for text in ["hush\n\n", "hush \r\n", "\u{feff}hush", "\u{a0}hush"] {
             assert_eq!(tokens(text), ["hush"], "{text:?}");
         }
-        assert_eq!(tokens("'hush'\n"), ["'hush'", "hush"], "callers that were given it with its quotes get in, too");
+        assert_eq!(tokens("'hush'\n"), ["'hush'", "hush"], "the quoted form is also accepted");
     }
 
     #[test]

@@ -185,7 +185,7 @@ mod tests {
         let found = list().into_iter().find(|process| process.pid == pid).unwrap();
         let same_pid_process = Process { start_time: found.start_time + 1, ..found };
         same_pid_process.signal(Signal::KILL).unwrap();
-        assert!(child.try_wait().unwrap().is_none(), "another process of this number is not meant");
+        assert!(child.try_wait().unwrap().is_none(), "a reused pid must not be signaled");
         found.signal(Signal::KILL).unwrap();
         child.wait().unwrap();
         found.signal(Signal::KILL).unwrap();

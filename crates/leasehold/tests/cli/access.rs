@@ -56,7 +56,7 @@ impl SecuredCluster {
     fn grant(&self, name: &str, namespace: &str) -> NamedTempFile {
         let granted = self.cluster.run(["access", "grant", name, "--namespace", namespace]);
         assert_eq!(granted.code, 0, "{granted:?}");
-        assert!(granted.stdout.starts_with("lht_") && granted.stdout.len() == 48, "the token alone: {granted:?}");
+        assert!(granted.stdout.starts_with("lht_") && granted.stdout.len() == 48, "only the token: {granted:?}");
         temp_file_with(&granted.stdout)
     }
 }
@@ -167,7 +167,7 @@ fn anonymous_client_shows_in_dry_run_and_keeps_locks_after_require_on() {
     assert!(rejected.code == 65 && rejected.stderr.contains("token"), "{rejected:?}");
     assert_eq!(fixture.run(None, &["renew", lease]).code, 0);
     assert_eq!(fixture.run(None, &["release", "kept", token]).code, 0);
-    assert_eq!(fixture.cluster.run(["acquire", "other", "--try"]).code, 0, "who has the secret needs no token");
+    assert_eq!(fixture.cluster.run(["acquire", "other", "--try"]).code, 0, "the secret replaces a token");
 
     assert_eq!(fixture.cluster.run(["access", "require", "off"]).code, 0);
     assert_eq!(fixture.run(None, &["get", "other"]).code, 0);

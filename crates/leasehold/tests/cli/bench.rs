@@ -178,7 +178,7 @@ fn compare_measures_unary_calls_against_no_op_grpc_server() {
     assert_eq!(run.code, 0, "{run:?}");
     let report = run.json();
     let ratio = report["ratios"]["grpc"]["median"].as_f64().unwrap();
-    assert!(ratio > 0.0 && ratio < 1.0, "a log and tables cost something: {report}");
+    assert!(ratio > 0.0 && ratio < 1.0, "the log and state add overhead: {report}");
     for system in ["leasehold", "grpc"] {
         assert_eq!(report["systems"][system]["error_count"], 0, "{report}");
     }

@@ -11,7 +11,7 @@ fn health_and_can_stop_exit_codes_reflect_node_failures() {
     assert_eq!((healthy.code, healthy.json()["health"].as_str()), (0, Some("healthy")), "{healthy:?}");
     eventually("node 2 can stop", || cluster.run(["cluster", "can-stop", "2"]).code == 0);
     assert_eq!(cluster.run(["cluster", "can-stop", "9"]).code, 65);
-    assert_eq!(cluster.run(["cluster", "can-stop"]).code, 64, "several endpoints identify no node");
+    assert_eq!(cluster.run(["cluster", "can-stop"]).code, 64, "ambiguous with several endpoints");
 
     cluster.stop_first_node();
     eventually("the cluster is degraded", || {

@@ -80,7 +80,7 @@ fn stdout_write_failure_exits_70() {
     let cluster = Cluster::start();
     let full = File::options().write(true).open("/dev/full").unwrap();
     let acquired = run(cluster.command(["acquire", "orders"]).stdout(full));
-    assert_eq!(acquired.code, 70, "whoever asked has no token: {acquired:?}");
+    assert_eq!(acquired.code, 70, "the token was not printed: {acquired:?}");
     assert!(acquired.stderr.contains("cannot write to standard output: No space left"), "{acquired:?}");
 }
 
@@ -91,7 +91,7 @@ fn multiple_locks_are_acquired_and_released_atomically() {
     assert_eq!(
         (&acquired["acquired"], &acquired["token"]),
         (&json!(true), &Value::Null),
-        "no single token of two locks"
+        "two locks have no single token"
     );
     let token = |at: usize| acquired["grants"][at]["token"].as_str().unwrap().to_owned();
     assert_eq!((&acquired["grants"][0]["name"], &acquired["grants"][1]["name"]), (&json!("a"), &json!("b")));
@@ -120,7 +120,7 @@ fn shared_lock_admits_readers_and_semaphore_enforces_limit() {
         let acquired = cluster.run(["acquire", "r", "--shared", "--try", "--owner", owner]);
         assert!(acquired.code == 0 && acquired.stdout.contains("shared"), "{acquired:?}");
     }
-    assert_eq!(cluster.run(["acquire", "r", "--try"]).code, 75, "no writer beside readers");
+    assert_eq!(cluster.run(["acquire", "r", "--try"]).code, 75, "readers block a writer");
     assert_eq!(cluster.holder_count("r"), 2);
 
     let acquired = cluster.run(["acquire", "p", "--permits", "2", "--limit", "3", "--try"]);

@@ -70,7 +70,7 @@ fn raise_level_rejects_level_that_members_do_not_support() {
     let shared = old.run(["acquire", "a", "--shared"]);
     assert_eq!(shared.code, 65, "{shared:?}");
     assert!(shared.stderr.contains("level"), "{shared:?}");
-    assert_eq!(old.run(["acquire", "a"]).code, 0, "what every build can do goes on");
+    assert_eq!(old.run(["acquire", "a"]).code, 0, "basic commands still work");
     assert_eq!(old.run(["lock", "b", "--", "true"]).code, 0, "a command can be run under a lock at every level");
     assert_eq!(old.run(["cluster", "raise-level", "--level", "2"]).code, 65);
 }
@@ -120,7 +120,7 @@ fn completions_include_public_commands_only() {
         for word in ["force-release", "lock-delay", "keep-alive", "raise-level"] {
             assert!(script.stdout.contains(word), "{shell}: {word}");
         }
-        assert!(!script.stdout.contains("reaper"), "{shell}: what is hidden stays hidden");
+        assert!(!script.stdout.contains("reaper"), "{shell}: hidden commands are omitted");
     }
     let unknown = run(leasehold().args(["completions", "ksh"]));
     assert_eq!(unknown.code, 64, "{unknown:?}");
@@ -145,7 +145,7 @@ fn man_generates_page_per_public_command() {
     assert!(!dir.join("leasehold-reaper.1").exists());
     let all = run(leasehold().arg("man"));
     let pages = std::fs::read_dir(&dir).unwrap().count();
-    assert_eq!(all.stdout.matches(".TH").count(), pages, "stdout has all of them");
+    assert_eq!(all.stdout.matches(".TH").count(), pages, "stdout has all pages");
     let failed = run(leasehold().args(["man", "--dir", "/proc/nowhere"]));
     assert_eq!(failed.code, 64, "{failed:?}");
     assert!(failed.stderr.contains("--dir"), "{failed:?}");

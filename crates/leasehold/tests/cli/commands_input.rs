@@ -11,7 +11,7 @@ fn assert_usage_error(cluster: &Cluster, arguments: &[&str], words: &[&str]) {
     assert_eq!(run.code, 64, "{arguments:?}: {run:?}");
     assert!(run.stdout.is_empty(), "{arguments:?}: {run:?}");
     for word in words {
-        assert!(run.stderr.contains(word), "{arguments:?} says nothing of {word}: {run:?}");
+        assert!(run.stderr.contains(word), "{arguments:?} does not mention {word}: {run:?}");
     }
 }
 
@@ -164,7 +164,7 @@ fn renew_rejects_invalid_ttl() {
     let (token, lease) = cluster.acquire("a");
     assert_usage_error(&cluster, &["renew", &lease, "--ttl", "1ms"], &["--ttl", "1ms is not between 100ms"]);
     assert_usage_error(&cluster, &["renew", &lease, "--ttl", "soon"], &["--ttl", "soon"]);
-    assert_eq!(cluster.run(["check", "a", &token]).code, 0, "the lease is as it was");
+    assert_eq!(cluster.run(["check", "a", &token]).code, 0, "the lease is unchanged");
 }
 
 /// A well-formed request that refers to a nonexistent session or grant is not a usage error.

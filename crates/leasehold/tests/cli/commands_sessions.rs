@@ -29,7 +29,7 @@ fn session_lifecycle_from_open_to_close() {
     assert_eq!(other.code, 64, "{other:?}");
     let by_default = cluster.run(["session", "open", "-o", "json"]).json();
     let by_default = by_default["session"].as_str().unwrap();
-    assert_eq!(cluster.run(["session", "open", "--id", by_default]).code, 0, "nor does it matter who opened it");
+    assert_eq!(cluster.run(["session", "open", "--id", by_default]).code, 0, "reopens with the default owner");
     assert_eq!(cluster.run(["session", "close", by_default]).code, 0);
 
     assert_eq!(cluster.run(["acquire", "a", "b", "--session", id]).code, 0);
@@ -175,7 +175,7 @@ fn watch_prints_events_in_order_and_resumes_after_revision() {
     let received = parse_events(&watching.wait());
     let summary: Vec<_> =
         received.iter().map(|event| (event["type"].as_str().unwrap(), event["name"].as_str().unwrap())).collect();
-    assert_eq!(summary, [("granted", "a"), ("granted", "ab"), ("released", "a")], "only what begins so");
+    assert_eq!(summary, [("granted", "a"), ("granted", "ab"), ("released", "a")], "only prefix matches");
     assert_eq!(
         (&received[0]["token"], &received[0]["lease"], &received[0]["mode"]),
         (&json!(token), &json!(lease), &json!("exclusive"))

@@ -74,7 +74,7 @@ fn at_least_holds_lock_after_command_exits_and_quiet_prints_nothing() {
     signaled.signal(Signal::TERM);
     // The code is 128 + 15 if the signal arrived before the command had exited.
     assert!([0, 128 + 15].contains(&signaled.wait().code));
-    assert_eq!(cluster.holder_count("job"), 0, "a signal ends the rest of it");
+    assert_eq!(cluster.holder_count("job"), 0, "a signal ends --at-least early");
 }
 
 #[test]
@@ -215,6 +215,6 @@ fn dev_uses_port_flag_and_policies_from_config_file() {
         "-c",
         &format!("exec 3<>/dev/tcp/127.0.0.1/{}; printf 'SET b me NX\\r\\n' >&3; head -n 1 <&3", *port + 3),
     ]);
-    assert_eq!(run(&mut redis).stdout.trim_end(), "+OK", "a lock without end, as the file allows");
+    assert_eq!(run(&mut redis).stdout.trim_end(), "+OK", "the config allows a lock without a TTL");
     process.signal(Signal::HUP);
 }

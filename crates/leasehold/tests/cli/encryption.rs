@@ -172,7 +172,7 @@ fn node_with_different_secret_is_rejected_with_reason() {
         http_get(http, "/readyz").contains("give both sides the same secret file")
     });
     let acquired = cluster.run(["acquire", "a", "--try"]);
-    assert_eq!(acquired.code, 0, "the others go on: {acquired:?}");
+    assert_eq!(acquired.code, 0, "the others still work: {acquired:?}");
 }
 
 #[test]

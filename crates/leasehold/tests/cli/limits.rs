@@ -83,7 +83,7 @@ fn limits_can_be_changed_only_after_raising_format_level() {
     let rejected = run_limits(&old, &["set", "leases-max=5"]);
     assert_eq!(rejected.code, 65, "{rejected:?}");
     assert!(rejected.stderr.contains("run `leasehold cluster raise-level`"), "{rejected:?}");
-    assert_eq!(limit_value_at(&old.endpoints, "leases_max"), 4_000_000, "they can be seen at every level");
+    assert_eq!(limit_value_at(&old.endpoints, "leases_max"), 4_000_000, "limits are visible at every level");
 
     let cluster = old.restart(&[]);
     assert_eq!(run_limits(&cluster, &["set", "leases-max=5"]).code, 65, "an upgrade alone does not raise it");
@@ -108,7 +108,7 @@ fn limits_get_shows_usage_and_allowed_range() {
         ["default", "highest", "limit", "lowest", "own", "unit", "used", "used_by", "value"].map(str::to_owned);
     assert_eq!(sorted_keys(leases), expected);
     assert_eq!((&leases["used"], &leases["used_by"]), (&json!(1), &json!("default")));
-    assert_eq!(find_limit(&response, "requests_max")["used"], 1, "what the whole cluster shares");
+    assert_eq!(find_limit(&response, "requests_max")["used"], 1, "a cluster-wide limit");
     let table = run_limits(&cluster, &["get"]).stdout;
     for line in ["leases-max", "ttl-max", "1 (0 %) in default", "30s to 30days", "fixed"] {
         assert!(table.contains(line), "{line} in {table}");
@@ -139,7 +139,7 @@ fn invalid_limit_changes_exit_64_and_change_nothing() {
         let rejected = run_limits(&cluster, arguments);
         assert!(rejected.code == 64 && rejected.stdout.is_empty(), "{arguments:?}: {rejected:?}");
         for word in words {
-            assert!(rejected.stderr.contains(word), "{arguments:?} says nothing of {word}: {rejected:?}");
+            assert!(rejected.stderr.contains(word), "{arguments:?} does not mention {word}: {rejected:?}");
         }
     }
     assert_eq!(run_limits(&cluster, &["get", "-o", "json"]).json()["limits"].as_array().unwrap()[..14], before);

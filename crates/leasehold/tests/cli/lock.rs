@@ -195,7 +195,7 @@ fn command_can_exit_gracefully_when_lease_is_expiring() {
     cluster.signal(Signal::STOP);
     assert_eq!(process.read_line(), "told");
     cluster.signal(Signal::CONT);
-    assert_eq!(process.wait().code, 76, "its own exit code says nothing about the lock");
+    assert_eq!(process.wait().code, 76, "lock loss overrides the command's exit code");
 }
 
 #[test]

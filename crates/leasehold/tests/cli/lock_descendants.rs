@@ -47,7 +47,7 @@ impl Fixture {
     fn reaper_pid(&self) -> Pid {
         match children(self.wrapper.pid()).as_slice() {
             [reaper] => Pid::from_raw(*reaper).unwrap(),
-            other => panic!("one child is expected: {other:?}"),
+            other => panic!("expected one child: {other:?}"),
         }
     }
 
@@ -61,8 +61,8 @@ fn grandchild_in_own_session_is_killed_when_command_exits() {
     let fixture = Fixture::start(Cluster::start(), "30s", "exit 4");
     let (token, cluster) = (fixture.token, fixture.cluster);
     assert_eq!(fixture.wrapper.wait().code, 4);
-    assert!(processes_under_lock(&cluster.endpoints, &token).is_empty(), "nothing is left when the wrapper has ended");
-    assert_eq!(cluster.holder_count("a"), 0, "and the lock is free");
+    assert!(processes_under_lock(&cluster.endpoints, &token).is_empty(), "no process outlives the wrapper");
+    assert_eq!(cluster.holder_count("a"), 0, "the lock is free");
 }
 
 /// The lock is released only after the last descendant has exited, so the next holder never overlaps with one.
@@ -94,7 +94,7 @@ fn consul_2022_9788_cluster_outage_kills_descendants_before_lease_expires() {
     let end = uptime() + Duration::from_secs(6).mul_f64(USABLE_TTL_FRACTION);
     fixture.wait_until_all_processes_exit();
     let last = fixture.heartbeat.last_alive().unwrap();
-    assert!(last < end, "alive at {last:?}, the lease ended at {end:?} at the latest");
+    assert!(last < end, "alive at {last:?}, but the lease ended by {end:?}");
     fixture.cluster.signal(Signal::CONT);
     let run = fixture.wrapper.wait();
     assert_eq!(run.code, 76, "{run:?}");
@@ -109,7 +109,7 @@ fn force_release_kills_all_descendants() {
     fixture.wait_until_all_processes_exit();
     let run = fixture.wrapper.wait();
     assert_eq!(run.code, 76, "{run:?}");
-    assert!(run.stderr.contains("force-released (host is gone)"), "the loser is told why: {run:?}");
+    assert!(run.stderr.contains("force-released (host is gone)"), "should report the reason: {run:?}");
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn reaper_kills_descendants_before_expiry_while_wrapper_is_stopped() {
     let end = uptime() + Duration::from_secs(3).mul_f64(USABLE_TTL_FRACTION);
     fixture.wait_until_all_processes_exit();
     let last = fixture.heartbeat.last_alive().unwrap();
-    assert!(last < end, "alive at {last:?}, the lease ended at {end:?} at the latest");
+    assert!(last < end, "alive at {last:?}, but the lease ended by {end:?}");
     fixture.wrapper.signal(Signal::CONT);
     assert_eq!(fixture.wrapper.wait().code, 76);
 }
@@ -216,7 +216,7 @@ fn wrapper_kills_descendants_before_expiry_while_reaper_is_stopped() {
     let end = uptime() + Duration::from_secs(3).mul_f64(USABLE_TTL_FRACTION);
     fixture.wait_until_all_processes_exit();
     let last = fixture.heartbeat.last_alive().unwrap();
-    assert!(last < end, "alive at {last:?}, the lease ended at {end:?} at the latest");
+    assert!(last < end, "alive at {last:?}, but the lease ended by {end:?}");
     fixture.cluster.signal(Signal::CONT);
     assert_eq!(fixture.wrapper.wait().code, 76);
 }

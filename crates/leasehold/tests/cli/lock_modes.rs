@@ -49,7 +49,7 @@ fn losing_one_of_multiple_locks_terminates_command() {
     let run = process.wait();
     assert_eq!(run.code, 76, "{run:?}");
     assert!(run.stderr.contains("b: force-released (why not)"), "{run:?}");
-    assert_eq!(cluster.holder_count("a"), 0, "the other one was given back");
+    assert_eq!(cluster.holder_count("a"), 0, "the other lock was released");
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn shared_holders_run_concurrently_and_permit_limit_is_enforced() {
         process
     };
     let (mut one, mut two) = (start(&["r", "--shared"]), start(&["r", "--shared"]));
-    assert_eq!(cluster.run(["lock", "r", "--try", "--", "true"]).code, 75, "no writer beside readers");
+    assert_eq!(cluster.run(["lock", "r", "--try", "--", "true"]).code, 75, "readers block a writer");
     let (mut three, mut four) =
         (start(&["p", "--permits", "2", "--limit", "3"]), start(&["p", "--permits", "1", "--limit", "3"]));
     let full = cluster.run(["lock", "p", "--permits", "1", "--limit", "3", "--try", "--", "true"]);
@@ -84,7 +84,7 @@ fn closing_session_terminates_command_locked_under_it() {
     let session = cluster.run(["session", "open", "--ttl", "5s", "-o", "json"]).json();
     let session = session["session"].as_str().unwrap();
     assert_eq!(cluster.run(["lock", "a", "--session", session, "--", "true"]).code, 0);
-    assert_eq!(cluster.run(["session", "get", session]).code, 0, "it is somebody else's, and goes on");
+    assert_eq!(cluster.run(["session", "get", session]).code, 0, "a borrowed session stays open");
     let script = "echo $LEASEHOLD_LEASE; while :; do sleep 0.02; done";
     let mut process =
         BackgroundProcess::start(&mut cluster.command(["lock", "a", "--session", session, "--", "sh", "-c", script]));

@@ -1,5 +1,5 @@
 //! End-to-end tests of the `leasehold` binary.
-#![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod access;
 mod bench;

@@ -57,7 +57,7 @@ impl NodeProcess {
         let mut server = Self { child, log };
         loop {
             let mut line = String::new();
-            assert!(server.log.as_mut().unwrap().read_line(&mut line).unwrap() > 0, "it ended before it had started");
+            assert!(server.log.as_mut().unwrap().read_line(&mut line).unwrap() > 0, "exited during startup");
             let line: serde_json::Value = serde_json::from_str(&line).unwrap();
             if line["fields"]["message"] == "node started" {
                 return (server, line["fields"].clone());

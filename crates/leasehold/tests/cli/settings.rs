@@ -15,7 +15,7 @@ fn quoted_and_unquoted_namespace_variables_refer_to_same_lock() {
     for raw in ["\"prod\"", "'prod'", "prod ", "prod\r"] {
         let second = host(&["acquire", "nightly", "--try"], raw);
         assert_eq!(second.code, 75, "{raw:?}: {second:?}");
-        assert!(second.stderr.contains("LEASEHOLD_NAMESPACE"), "it is said what was left out: {second:?}");
+        assert!(second.stderr.contains("LEASEHOLD_NAMESPACE"), "should warn about trimming: {second:?}");
     }
     let unbalanced = host(&["acquire", "nightly", "--try"], "\"prod");
     assert_eq!(unbalanced.code, 64, "{unbalanced:?}");
@@ -24,8 +24,8 @@ fn quoted_and_unquoted_namespace_variables_refer_to_same_lock() {
         "{unbalanced:?}"
     );
     let comment = host(&["acquire", "nightly", "--try"], "prod # of the shop");
-    assert!(comment.code == 64 && comment.stderr.contains("write prod"), "a shell leaves it out: {comment:?}");
-    assert_eq!(host(&["acquire", "nightly", "--try"], "").code, 0, "set to nothing: the namespace \"default\"");
+    assert!(comment.code == 64 && comment.stderr.contains("write prod"), "a comment is rejected: {comment:?}");
+    assert_eq!(host(&["acquire", "nightly", "--try"], "").code, 0, "empty means the \"default\" namespace");
     assert_eq!(host(&["get", "nightly", "--namespace", "default"], "prod").code, 0);
 }
 
@@ -37,7 +37,7 @@ fn quoted_namespace_flag_is_inherited_verbatim_by_command() {
     let program = env!("CARGO_BIN_EXE_leasehold");
     let output = cluster.run(["lock", "outer", "--namespace", name, "--", "sh", "-c", inner, program]);
     assert_eq!(output.code, 0, "{output:?}");
-    assert_eq!(output.json()["namespace"], name, "the client that the command runs looks where the lock is");
+    assert_eq!(output.json()["namespace"], name, "a nested client uses the lock's namespace");
 }
 
 /// Runs `serve` in `working_dir` with an occupied port, so that it exits right after creating its data directory.

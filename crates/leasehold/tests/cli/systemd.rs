@@ -40,7 +40,7 @@ impl FakeSystemd {
 
     fn next_message(&self) -> String {
         let mut message = [0; 4096];
-        let length = self.socket.recv(&mut message).expect("the node tells more");
+        let length = self.socket.recv(&mut message).expect("no notification");
         String::from_utf8(message[..length].to_vec()).unwrap()
     }
 

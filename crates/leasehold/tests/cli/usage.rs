@@ -23,7 +23,7 @@ fn help_and_version_print_to_stdout() {
         assert_eq!(run(leasehold().args([subcommand, "--help"])).code, 0, "{subcommand}");
         assert!(listed.contains(&format!("\n  {subcommand} ")), "{subcommand} in {listed}");
     }
-    assert!(!listed.contains("reaper") && !listed.contains("launch"), "what is hidden is not listed: {listed}");
+    assert!(!listed.contains("reaper") && !listed.contains("launch"), "hidden commands are omitted: {listed}");
 }
 
 #[test]

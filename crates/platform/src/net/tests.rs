@@ -83,7 +83,7 @@ async fn only_nodes_and_clients_with_same_secret_can_connect() {
             assert!(both && error.contains("give both sides the same secret file"), "{error}");
         }
     }
-    ping(&ca_only_dialer(&ours), &peers).await.expect_err("a client without the secret is no node");
+    ping(&ca_only_dialer(&ours), &peers).await.expect_err("a peer needs the cluster secret");
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn client_with_secret_is_authenticated_on_grpc_port_only() {
         assert!(is_authenticated_by_secret(grpc(), &dialer).await, "{secrets:?}");
         assert!(
             !is_authenticated_by_secret(nodes.port(Protocol::Redis, "redis"), &dialer).await,
-            "that port does not ask"
+            "no client auth on this port"
         );
     }
     assert!(!is_authenticated_by_secret(grpc(), &ca_only_dialer(&old)).await);
@@ -200,7 +200,7 @@ async fn node_without_tls_is_reachable_only_if_plaintext_is_allowed() {
     }
     let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     let dial = Dialer::between_peers(&node_security(&ours, Plaintext::Taken)).dial.dial(gone).await;
-    assert!(is_connection_refused(&dial.err().unwrap()), "followers see by this that a leader has ended");
+    assert!(is_connection_refused(&dial.err().unwrap()), "followers use this to detect a dead leader");
 }
 
 #[tokio::test]
@@ -218,7 +218,7 @@ async fn plaintext_peers_can_be_rejected_without_affecting_clients() {
 
     assert!(security.shut_out_plain_peers(true) && !security.shut_out_plain_peers(true));
     let ended = open.read_exact(&mut message).await.unwrap_err();
-    assert_eq!(ended.kind(), io::ErrorKind::PermissionDenied, "also one that is open");
+    assert_eq!(ended.kind(), io::ErrorKind::PermissionDenied, "open connections too");
     for (protocol, is_accepted) in [(Protocol::Peers, false), (Protocol::Grpc, true), (Protocol::Redis, true)] {
         let mut client = TcpStream::connect(start_echo_server(Some(security.port(protocol, "x"))).await).await.unwrap();
         client.write_all(b"PRI ").await.unwrap();

@@ -205,7 +205,7 @@ mod tests {
         };
         assert_eq!(both("'a b'\n"), ("'a b'".into(), Some("a b".into())));
         assert_eq!(both("\u{feff}a \n"), ("\u{feff}a ".into(), Some("a".into())));
-        assert_eq!(both("\"a'b\n"), ("\"a'b".into(), None), "quotes are good characters for a password");
+        assert_eq!(both("\"a'b\n"), ("\"a'b".into(), None), "a password may contain quotes");
         let warning = |text: &str| Secret::from(text).likely_mistake().unwrap_or_default();
         assert!(warning("user\npassword").starts_with("has 2 lines"));
         assert!(warning("REDIS_PASSWORD=a").starts_with("begins with REDIS_PASSWORD="));

@@ -215,20 +215,20 @@ mod tests {
             for peer in [0, 57, 200] {
                 assert!(
                     accepts(NamePolicy::Unchecked, Some(PEER_VERIFICATION_TIME), "x", years_after_epoch(peer)),
-                    "a peer in {peer}, made in {node}"
+                    "peer year {peer}, issued in {node}"
                 );
             }
             for name in ["node.example.org", "locks.example.org", "localhost", "10.0.0.1"] {
-                assert!(accepts(NamePolicy::DialedHost, None, name, years_after_epoch(57)), "{name}, made in {node}");
+                assert!(accepts(NamePolicy::DialedHost, None, name, years_after_epoch(57)), "{name}, issued in {node}");
                 assert!(
                     accepts(NamePolicy::DialedHost, None, name, years_after_epoch(1)),
-                    "{name}, made in {node}, by an old clock"
+                    "{name}, issued in {node}, slow clock"
                 );
             }
             assert!(!accepts(NamePolicy::DialedHost, None, "other.example.org", years_after_epoch(57)));
             assert!(
                 !accepts(NamePolicy::DialedHost, None, "localhost", years_after_epoch(node.max(57) + 4)),
-                "it does end"
+                "it expires"
             );
         }
     }

@@ -28,7 +28,7 @@ pub(crate) use self::node::VerifiedChain;
 pub use self::node::{NodeTls, Protocol};
 pub use self::secret::{ClusterSecret, parse_secrets, read_secrets};
 
-#[expect(deprecated, reason = "the provider that is recommended takes much more than a C compiler to build")]
+#[expect(deprecated, reason = "the recommended provider needs more than a C compiler to build")]
 fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -183,7 +183,7 @@ mod tests {
         let (first, second) = (old.line(), new.line());
         let both = Ok(vec![old, new]);
         assert_eq!(parse_secrets(&format!("{first}\n{second}")), both);
-        assert_eq!(parse_secrets(&format!("{first}{second}\n")), both, "the file had no last line end");
+        assert_eq!(parse_secrets(&format!("{first}{second}\n")), both, "no newline between secrets");
     }
 
     #[test]

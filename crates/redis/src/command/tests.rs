@@ -15,13 +15,13 @@ fn parse_ok(line: &str) -> Command {
 fn parse_error(line: &str) -> String {
     match parse_line(line).expect_err("refused") {
         Reply::Error(text) => text,
-        other => panic!("{other:?} is no error"),
+        other => panic!("not an error: {other:?}"),
     }
 }
 
 #[test]
 fn hello_parses_protocol_auth_and_name() {
-    let Command::Hello(hello) = parse_ok("HELLO 3 SETNAME me AUTH u p") else { panic!("no hello") };
+    let Command::Hello(hello) = parse_ok("HELLO 3 SETNAME me AUTH u p") else { panic!("not HELLO") };
     assert_eq!(hello.protocol, Some(Protocol::Resp3));
     assert_eq!(hello.auth, Some((Bytes::from_static(b"u"), Bytes::from_static(b"p"))));
     assert_eq!(hello.name, Some(Bytes::from_static(b"me")));
@@ -123,7 +123,7 @@ fn ifeq_requires_value_and_excludes_nx_and_xx() {
 
 #[test]
 fn script_commands_parse_keys_and_arguments() {
-    let Command::Eval { body, keys, args } = parse_ok("EVAL body 2 a b c") else { panic!("no eval") };
+    let Command::Eval { body, keys, args } = parse_ok("EVAL body 2 a b c") else { panic!("not EVAL") };
     assert_eq!((body.as_ref(), keys.len(), args.len()), (&b"body"[..], 2, 1));
     assert_eq!(parse_error("EVAL body x"), "ERR value is not an integer or out of range");
     assert_eq!(parse_error("EVAL body -1"), "ERR Number of keys can't be negative");
@@ -138,18 +138,20 @@ fn script_commands_parse_keys_and_arguments() {
 
 #[test]
 fn command_introspection_returns_command_table() {
-    let Command::CommandTable(Reply::Integer(count)) = parse_ok("COMMAND COUNT") else { panic!("no count") };
-    let Command::CommandTable(Reply::Array(all)) = parse_ok("COMMAND") else { panic!("no table") };
+    let Command::CommandTable(Reply::Integer(count)) = parse_ok("COMMAND COUNT") else { panic!("not a count") };
+    let Command::CommandTable(Reply::Array(all)) = parse_ok("COMMAND") else { panic!("not an array") };
     assert_eq!(count, i64::try_from(all.len()).expect("few"));
-    let Command::CommandTable(Reply::Array(some)) = parse_ok("COMMAND INFO get nothing") else { panic!("no info") };
+    let Command::CommandTable(Reply::Array(some)) = parse_ok("COMMAND INFO get nothing") else {
+        panic!("not an array")
+    };
     assert!(matches!(&some[..], [Reply::Array(entry), Reply::Nil] if entry.len() == 10));
-    let Command::CommandTable(Reply::Map(docs)) = parse_ok("COMMAND DOCS set nothing") else { panic!("no docs") };
+    let Command::CommandTable(Reply::Map(docs)) = parse_ok("COMMAND DOCS set nothing") else { panic!("not a map") };
     assert_eq!(docs.len(), 1);
 }
 
 #[test]
 fn command_keys_are_deduplicated() {
-    let Command::Keys(command) = parse_ok("DEL a b a") else { panic!("no command") };
+    let Command::Keys(command) = parse_ok("DEL a b a") else { panic!("not a key command") };
     assert_eq!(command.keys(), [Bytes::from_static(b"a"), Bytes::from_static(b"b")]);
     assert_eq!(parse_ok("UNLINK a").name(), "unlink");
 }

@@ -16,7 +16,7 @@ fn try_evaluate(line: &str, entries: &[Entry]) -> Result<Evaluation, CommandReje
 }
 
 fn evaluate(line: &str, entries: &[Entry]) -> Evaluation {
-    try_evaluate(line, entries).expect("not refused")
+    try_evaluate(line, entries).expect("rejected")
 }
 
 fn rejection_kind(line: &str, entries: &[Entry]) -> &'static str {
@@ -198,7 +198,7 @@ fn key_in_lock_delay_has_placeholder_owner() {
 #[test]
 fn reading_lock_in_other_mode_returns_wrongtype() {
     for line in ["GET k", "STRLEN k", "GETRANGE k 0 1", "PTTL k"] {
-        let Reply::Error(text) = reply_and_effect(line, Entry::OtherMode).0 else { panic!("{line} is no error") };
+        let Reply::Error(text) = reply_and_effect(line, Entry::OtherMode).0 else { panic!("{line} did not fail") };
         assert!(text.starts_with("WRONGTYPE ") && text.contains("native API"), "{text}");
     }
 }
@@ -228,7 +228,7 @@ fn persist_removes_ttl_of_held_lock() {
         reply_and_effect("PERSIST k", held("me", 5)),
         (Reply::Integer(1), extend_effect(Effect::INFINITE_TTL_MS, &[0]))
     );
-    assert!(evaluate("PERSIST k", &[held("me", 5)]).ttl_observed, "whether it is shortened hangs on it");
+    assert!(evaluate("PERSIST k", &[held("me", 5)]).ttl_observed, "shortening depends on the current TTL");
     assert_eq!(reply_and_effect("PERSIST k", Entry::Absent), (Reply::Integer(0), Effect::None));
     assert_eq!(rejection_kind("PERSIST k", &[Entry::InLockDelay { remaining_ms: 5 }]), "lock_delay");
     assert_eq!(rejection_kind("PERSIST k", &[Entry::OtherMode]), "other_mode");

@@ -14,7 +14,7 @@ fn request(words: &[&str]) -> Request {
 fn decode_error(bytes: &[u8]) -> String {
     let (requests, error) = decode(bytes);
     assert_eq!(requests, []);
-    error.expect("an error")
+    error.expect("should fail")
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn malformed_input_returns_specific_protocol_error() {
 fn http_request_is_rejected_before_body_is_decoded() {
     let (requests, error) = decode(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET k v NX PX 1000\r\n");
     assert_eq!(requests, []);
-    assert!(error.expect("an error").contains("not HTTP"));
+    assert!(error.expect("should fail").contains("not HTTP"));
 }
 
 #[test]

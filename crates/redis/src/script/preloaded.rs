@@ -54,7 +54,7 @@ impl Script {
     pub fn preloaded() -> Vec<Self> {
         let script = |(name, body): (&str, &str)| {
             let sha1 = Sha1::from_hex(name.as_bytes()).expect("the name is a SHA-1");
-            let script = Self::parse(body.as_bytes()).expect("our own script can be parsed");
+            let script = Self::parse(body.as_bytes()).expect("a built-in script parses");
             Self { sha1, ..script }
         };
         PRELOADED.map(script).into()

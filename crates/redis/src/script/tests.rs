@@ -20,7 +20,7 @@ fn run(body: &str, args: &[&str], entries: &[Entry]) -> Result<Evaluation, Comma
 }
 
 fn reply_and_effect(body: &str, args: &[&str], entries: &[Entry]) -> (Reply, Effect) {
-    let evaluation = run(body, args, entries).expect("not refused");
+    let evaluation = run(body, args, entries).expect("rejected");
     (evaluation.reply, evaluation.effect)
 }
 
@@ -57,7 +57,7 @@ fn release_script_releases_only_for_owner() {
     assert_eq!(reply_and_effect(RELEASE_SCRIPT, &["me"], &[Entry::Absent]), (Reply::Integer(-1), Effect::None));
     assert_eq!(reply_and_effect(RELEASE_SCRIPT, &["me"], &[held("you")]), (Reply::Integer(-2), Effect::None));
     let release = Effect::Release { keys: vec![0], unchecked_keys: vec![] };
-    let evaluation = run(RELEASE_SCRIPT, &["me"], &[held("me")]).expect("not refused");
+    let evaluation = run(RELEASE_SCRIPT, &["me"], &[held("me")]).expect("rejected");
     assert_eq!((evaluation.reply, evaluation.effect), (Reply::Integer(1), release));
     assert_eq!((evaluation.observed_keys, evaluation.ttl_observed), (vec![0], false));
 }
@@ -105,7 +105,7 @@ fn adding_to_remaining_ttl_marks_ttl_observed() {
         if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
         redis.call('PEXPIRE', KEYS[1], ARGV[2] + left)
         return redis.call('PTTL', KEYS[1])";
-    let evaluation = run(body, &["me", "1000"], &[held("me")]).expect("not refused");
+    let evaluation = run(body, &["me", "1000"], &[held("me")]).expect("rejected");
     assert_eq!(evaluation.reply, Reply::Integer(10_000));
     assert_eq!(evaluation.effect, Effect::Extend { keys: vec![0], ttl_ms: 10_000, unchecked_keys: vec![] });
     assert!(evaluation.ttl_observed);
@@ -147,7 +147,7 @@ fn preloaded_extend_scripts_require_owner_and_never_release() {
         let script =
             Script::preloaded().into_iter().find(|script| script.sha1().to_string() == name).expect("preloaded");
         let args: Vec<_> = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
-        let evaluation = script.evaluate(&[Bytes::from_static(b"k")], &args, &[entry]).expect("not refused");
+        let evaluation = script.evaluate(&[Bytes::from_static(b"k")], &args, &[entry]).expect("rejected");
         (evaluation.reply, evaluation.effect)
     };
     let extended = |ttl_ms| (Reply::Integer(1), Effect::Extend { keys: vec![0], ttl_ms, unchecked_keys: vec![] });
@@ -172,7 +172,7 @@ fn multiple_locks_are_acquired_atomically() {
     let acquire = Effect::Acquire { keys: vec![0, 1], value, ttl_ms: Some(5000) };
     let free = [Entry::Absent, Entry::Absent];
     assert_eq!(reply_and_effect(ACQUIRE_ALL_SCRIPT, &["me", "5000"], &free), (Reply::Integer(2), acquire));
-    let one_held = run(ACQUIRE_ALL_SCRIPT, &["me", "5000"], &[Entry::Absent, held("you")]).expect("not refused");
+    let one_held = run(ACQUIRE_ALL_SCRIPT, &["me", "5000"], &[Entry::Absent, held("you")]).expect("rejected");
     assert_eq!((one_held.reply, one_held.effect), (Reply::Integer(0), Effect::None));
     assert_eq!(one_held.observed_keys, [0, 1]);
 }
@@ -192,7 +192,7 @@ fn later_commands_see_earlier_writes() {
 #[test]
 fn acquire_then_release_has_no_effect() {
     let body = "redis.call('SET', KEYS[1], 'x', 'PX', 5) return redis.call('DEL', KEYS[1])";
-    let evaluation = run(body, &[], &[Entry::Absent]).expect("not refused");
+    let evaluation = run(body, &[], &[Entry::Absent]).expect("rejected");
     assert_eq!((evaluation.reply, evaluation.effect), (Reply::Integer(1), Effect::None));
     assert_eq!(evaluation.observed_keys, [0]);
 }
@@ -257,7 +257,7 @@ fn command_error_aborts_script_without_effect() {
 #[test]
 fn pcall_returns_error_as_value() {
     let body = "local r = redis.pcall('GET', KEYS[1]) if r.err then return {1, r.err} end return r";
-    let Reply::Array(items) = reply_and_effect(body, &[], &[Entry::OtherMode]).0 else { panic!("no array") };
+    let Reply::Array(items) = reply_and_effect(body, &[], &[Entry::OtherMode]).0 else { panic!("not an array") };
     assert!(matches!(&items[1], Reply::Bulk(text) if text.starts_with(b"WRONGTYPE ")));
     let whole = reply_and_effect(
         "redis.call('DEL', KEYS[2]) return redis.pcall('GET', KEYS[1])",
@@ -280,8 +280,7 @@ fn duplicate_keys_are_treated_as_one() {
     let script = Script::parse(ACQUIRE_ALL_SCRIPT.as_bytes()).expect("understood");
     let keys = [Bytes::from_static(b"a"), Bytes::from_static(b"b"), Bytes::from_static(b"a")];
     let args = [Bytes::from_static(b"me"), Bytes::from_static(b"5")];
-    let evaluation =
-        script.evaluate(&keys, &args, &[Entry::Absent, Entry::Absent, Entry::Absent]).expect("not refused");
+    let evaluation = script.evaluate(&keys, &args, &[Entry::Absent, Entry::Absent, Entry::Absent]).expect("rejected");
     assert_eq!(evaluation.reply, Reply::Integer(3));
     assert!(matches!(evaluation.effect, Effect::Acquire { keys, .. } if keys == [0, 1]));
     assert_eq!(evaluation.observed_keys, [0, 1]);

@@ -21,7 +21,7 @@ fn transaction(lines: &[&str]) -> Transaction {
         match parse(&Request { words }).expect("understood") {
             Command::Keys(command) => transaction.add_command(&command),
             Command::Ping(_) => transaction.add_reply(Reply::Status("PONG".into())),
-            other => panic!("{other:?} is no command of a transaction"),
+            other => panic!("not a transaction command: {other:?}"),
         }
     }
     transaction
@@ -32,7 +32,7 @@ fn run(lines: &[&str], entries: &[Entry]) -> Result<Evaluation, CommandRejection
 }
 
 fn reply_and_effect(lines: &[&str], entries: &[Entry]) -> (Reply, Effect) {
-    let evaluation = run(lines, entries).expect("not refused");
+    let evaluation = run(lines, entries).expect("rejected");
     (evaluation.reply, evaluation.effect)
 }
 
@@ -77,7 +77,7 @@ fn script_in_transaction_sees_earlier_writes() {
 #[test]
 fn command_error_discards_whole_transaction() {
     for failing in ["EVAL return redis.error_reply('NO way')", "EVAL return redis.call('GET')"] {
-        let evaluation = run(&["SET k me NX PX 5", failing], &[Entry::Absent]).expect("not refused");
+        let evaluation = run(&["SET k me NX PX 5", failing], &[Entry::Absent]).expect("rejected");
         assert!(matches!(evaluation.reply, Reply::Error(_)), "{:?}", evaluation.reply);
         assert_eq!(evaluation.effect, Effect::None);
     }
@@ -95,7 +95,7 @@ fn mixed_effects_are_rejected() {
 fn owner_compared_by_client_counts_as_checked() {
     let release = |unchecked: &[usize]| Effect::Release { keys: vec![0], unchecked_keys: unchecked.to_vec() };
     let transaction = transaction(&["DEL k"]);
-    let effect = |checked: &[usize]| transaction.evaluate(&[held("me")], checked).expect("not refused").effect;
+    let effect = |checked: &[usize]| transaction.evaluate(&[held("me")], checked).expect("rejected").effect;
     assert_eq!(effect(&[0]), release(&[]));
     assert_eq!(effect(&[]), release(&[0]));
 }

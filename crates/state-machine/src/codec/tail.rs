@@ -154,6 +154,6 @@ mod tests {
         assert_eq!(error(&[3, 7, 3, 7]), DecodeError::TrailingBytes(2), "twice");
         assert_eq!(error(&[3, 7, 1, 1, b'a']), DecodeError::TrailingBytes(3), "out of order");
         assert!(matches!(error(&[3, 0]), DecodeError::Malformed(_)), "a default");
-        assert!(matches!(error(&[1, 2, b'a']), DecodeError::Malformed(_)), "cut short");
+        assert!(matches!(error(&[1, 2, b'a']), DecodeError::Malformed(_)), "truncated");
     }
 }

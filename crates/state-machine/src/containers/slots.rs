@@ -87,7 +87,7 @@ impl<T> Slots<T> {
             return SlotId(chunk_index * SLOTS_PER_CHUNK + chunk.slots.len() as u32 - 1);
         }
         let entry = &mut chunk.slots[slot as usize];
-        let Slot::Free(next) = *entry else { unreachable!("a free slot holds nothing") };
+        let Slot::Free(next) = *entry else { unreachable!("expected a free slot") };
         chunk.first_free = next;
         *entry = Slot::Used(row);
         SlotId(chunk_index * SLOTS_PER_CHUNK + slot)
@@ -157,14 +157,14 @@ mod tests {
             assert_eq!(slots.remove(*slot), row);
         }
         let capacity: usize = slots.chunks.iter().map(|chunk| chunk.slots.capacity()).sum();
-        assert!(capacity <= 2 * SLOTS_PER_CHUNK as usize, "{capacity} slots are kept for nothing");
+        assert!(capacity <= 2 * SLOTS_PER_CHUNK as usize, "{capacity} unused slots are kept");
         for row in 0..10 * SLOTS_PER_CHUNK {
             slots.insert(row);
         }
         assert_eq!(
             (slots.chunks.len(), slots.iter().count()),
             (10, 10 * SLOTS_PER_CHUNK as usize),
-            "no slot is forgotten"
+            "no slot is leaked"
         );
     }
 }

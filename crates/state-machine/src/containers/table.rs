@@ -148,7 +148,7 @@ impl<K: Key, V> Table<K, V> {
 
     /// Inserts a row. The key must not be present.
     pub(crate) fn insert_new(&mut self, key: K, value: V) -> SlotId {
-        debug_assert!(!self.contains_key(&key), "{key:?} is new");
+        debug_assert!(!self.contains_key(&key), "duplicate key {key:?}");
         let hash = hash(&key);
         let slot = self.rows.insert(Row { key, value });
         self.index.insert_unique(widen_hash(hash), IndexEntry { hash, slot }, |entry| widen_hash(entry.hash));

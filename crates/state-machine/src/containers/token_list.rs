@@ -10,7 +10,7 @@ pub(crate) enum TokenList {
     None,
     One(FencingToken),
     /// Boxed to keep the other variants small.
-    #[expect(clippy::box_collection, reason = "three words more for every lock and lease")]
+    #[expect(clippy::box_collection, reason = "saves three words per lock and lease")]
     Many(Box<Vec<FencingToken>>),
 }
 
@@ -29,7 +29,7 @@ impl TokenList {
 
     /// Adds a token, which must be greater than all others.
     pub(crate) fn push(&mut self, token: FencingToken) {
-        assert!(self.as_slice().last().is_none_or(|last| *last < token), "tokens ascend");
+        assert!(self.as_slice().last().is_none_or(|last| *last < token), "tokens must increase");
         match self {
             Self::None => *self = Self::One(token),
             Self::One(first) => *self = Self::Many(Box::new(vec![*first, token])),

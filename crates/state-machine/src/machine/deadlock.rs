@@ -188,7 +188,7 @@ impl<'a> CycleSearch<'a> {
         let mut cycle = vec![self.describe_step(end, last)];
         let mut actor = end;
         while actor != self.root {
-            let visit = self.visited.get(&actor).expect("every actor but the first was reached from another");
+            let visit = self.visited.get(&actor).expect("every actor but the first has a predecessor");
             cycle.push(self.describe_step(visit.parent, visit.wait));
             actor = visit.parent;
         }

@@ -29,7 +29,7 @@ impl StateMachine {
         for requested in &mut claim.locks {
             requested.lock = self.tables.intern_lock(requested.lock.clone());
         }
-        let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try does not queue") };
+        let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try-lock never queues") };
         let since = self.now();
         let deadline = since.plus_ms(wait_ms);
         let ahead = if claim.converted_token().is_some() { 0 } else { self.longest_queue_len(&claim.locks) };
@@ -61,7 +61,7 @@ impl StateMachine {
     }
 
     pub(super) fn emit_queued(&mut self, acquire: &Acquire, waiter: WaiterId) {
-        let claim = &self.tables.waiters().get(&waiter).expect("a request that queues has a waiter").claim;
+        let claim = &self.tables.waiters().get(&waiter).expect("a queued request has a waiter").claim;
         let locks = acquire.locks.clone();
         let (owner, lease) = (self.tables.owner_of(claim), self.tables.lease_of_claim(claim));
         let kind = EventKind::Queued { request: acquire.request, attempt: acquire.attempt, locks, owner, lease };

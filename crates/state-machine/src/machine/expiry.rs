@@ -31,7 +31,7 @@ impl StateMachine {
                 }
                 ExpiryItem::Waiter(waiter) => self.end_waiter(waiter, LossReason::Expired, true),
                 ExpiryItem::Request(request) => {
-                    let request = self.tables.requests().find(&request).expect("a request with a deadline is known");
+                    let request = self.tables.requests().find(&request).expect("a request with a deadline exists");
                     self.tables.remove_request(request);
                 }
                 ExpiryItem::Instance(client) => self.tables.remove_instance(client),

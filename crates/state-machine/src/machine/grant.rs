@@ -46,7 +46,7 @@ impl StateMachine {
             LeaseRequest::Session { session } => {
                 self.tables.leases().find(&session).expect("a claim's session is open")
             }
-            LeaseRequest::Convert { .. } => unreachable!("a convert replaces a grant"),
+            LeaseRequest::Convert { .. } => unreachable!("a conversion replaces a grant"),
         };
         let request = self.record_grant(&claim, attempt, body_hash, first);
         let tokens = (first.0..).map(FencingToken);
@@ -74,7 +74,7 @@ impl StateMachine {
 
     /// Marks a request as granted and returns the slot of its record.
     fn record_grant(&mut self, claim: &Claim, attempt: Attempt, hash: Option<BodyHash>, first: FencingToken) -> SlotId {
-        let lock_count = u32::try_from(claim.locks.len()).expect("the locks of an acquire are bounded by a u32");
+        let lock_count = u32::try_from(claim.locks.len()).expect("the lock count fits in a u32");
         let converted = claim.converted_token().is_some();
         let live_grant_count = lock_count;
         let state =
@@ -119,7 +119,7 @@ impl StateMachine {
         attempt: Attempt,
         body_hash: Option<BodyHash>,
     ) -> GrantOutcome {
-        let replaced_slot = self.tables.grants().find(&replaced).expect("a grant that is converted exists");
+        let replaced_slot = self.tables.grants().find(&replaced).expect("the converted grant exists");
         let lock = self.tables.lock_of(self.tables.grants().value_at(replaced_slot)).clone();
         let old = self.tables.remove_grant(replaced_slot);
         self.record_lost_grant(old.slots.request, LossReason::Converted);

@@ -69,7 +69,7 @@ impl StateMachine {
         };
         self.record_lease_owner(lease_request, granted.lease, owner);
         if resent {
-            let granted = self.tables.requests().get(&request).expect("it was granted just now").clone();
+            let granted = self.tables.requests().get(&request).expect("it was just granted").clone();
             let state = granted.state.clone().resent(true);
             self.tables.upsert_request(request, Request { state, ..granted });
         }

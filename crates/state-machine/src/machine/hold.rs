@@ -56,7 +56,7 @@ impl StateMachine {
     /// Handles a resend of a hold that has not been granted. The request with the greatest `send` determines whether
     /// the hold waits, and with which TTL. A request with no `send` or an equal one counts as the newest.
     fn resend_hold(&mut self, sent: &Acquire) -> Result<Outcome, Rejection> {
-        let existing = self.tables.requests().get(&sent.request).expect("the hold is known").clone();
+        let existing = self.tables.requests().get(&sent.request).expect("the hold exists").clone();
         let is_late = (1..existing.attempt).contains(&sent.attempt);
         let is_same_try = sent.attempt == existing.attempt && sent.wait == Wait::Try;
         let acquire = with_attempt(sent, sent.attempt.max(existing.attempt))?;

@@ -60,7 +60,7 @@ impl StateMachine {
     }
 
     pub(super) fn apply_renewal(&mut self, renewal: &ValidatedRenewal) -> RenewOutcome {
-        let lease = self.tables.leases().get(&renewal.lease).expect("a lease that can be renewed exists");
+        let lease = self.tables.leases().get(&renewal.lease).expect("a renewable lease exists");
         let (before, forced) = (lease.deadline, lease.forced_releases);
         let requested_deadline = self.now().plus_ms(renewal.ttl_ms);
         let deadline = if renewal.exact { requested_deadline } else { requested_deadline.max(before) };

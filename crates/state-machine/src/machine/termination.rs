@@ -29,7 +29,7 @@ impl StateMachine {
         let tokens = grants.as_slice().to_vec();
         let waits = session.as_ref().map(|session| session.waits.clone());
         for token in &tokens {
-            let grant = self.tables.grants().find(token).expect("what hangs on a lease exists");
+            let grant = self.tables.grants().find(token).expect("a lease's grants exist");
             self.terminate_grant(grant, reason, "");
         }
         for waiter in waits.into_iter().flatten() {
@@ -50,7 +50,7 @@ impl StateMachine {
         }
         let Some(waiter) = self.tables.remove_waiter(id) else { return };
         let request = waiter.claim.request;
-        let slot = self.tables.requests().find(&request).expect("the request of a waiter is known");
+        let slot = self.tables.requests().find(&request).expect("a waiter's request exists");
         let attempt = self.tables.requests().row(slot).value.attempt;
         let names = waiter.claim.locks.iter().map(|requested| requested.lock.name().to_owned()).collect();
         let kind = EventKind::WaitEnded { request, attempt, reason, timed_out, names, owner, lease };

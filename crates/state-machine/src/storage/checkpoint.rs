@@ -374,7 +374,7 @@ impl Checkpoint {
         let rows = rows.inspect(|row| {
             let Ok((key, value)) = row else { return };
             assert_row_size(key, value);
-            assert!(previous.as_ref().is_none_or(|previous| previous < key), "rows come in key order");
+            assert!(previous.as_ref().is_none_or(|previous| previous < key), "rows must be sorted");
             previous = Some(key.clone());
         });
         let mut old = store.scan(&[ROW_PREFIX])?;

@@ -53,12 +53,12 @@ mod tests {
         assert!(is_reserve_free(RESERVE_BYTES_MAX, gib, huge) && !is_reserve_free(RESERVE_BYTES_MAX - 1, gib, huge));
         assert!(
             is_reserve_free(1 << 20, 16 << 20, huge) && !is_reserve_free((1 << 20) - 1, 16 << 20, huge),
-            "of a small disk less"
+            "less on a small disk"
         );
         assert!(
             is_reserve_free(100, gib, 800) && !is_reserve_free(99, gib, 800),
-            "where an eighth more than its size was free it fits"
+            "at most an eighth of the snapshot size"
         );
-        assert!(is_reserve_free(0, 0, huge), "not known");
+        assert!(is_reserve_free(0, 0, huge), "unknown size");
     }
 }

@@ -34,7 +34,7 @@ impl Gate {
 
     pub(super) fn unpin(&self) {
         let mut state = self.state();
-        assert!(state.pins > 0, "a hold is released once");
+        assert!(state.pins > 0, "unpin without a pin");
         state.pins -= 1;
         if state.pins == 0 {
             state.writer_overdue = false;

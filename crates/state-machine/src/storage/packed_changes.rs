@@ -29,7 +29,7 @@ pub(super) struct Packer {
 impl Packer {
     /// Appends a change. Keys must ascend. A value of `None` removes the row.
     pub(super) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
-        assert!(self.bytes.is_empty() || *self.last_key < *key, "rows come in key order");
+        assert!(self.bytes.is_empty() || *self.last_key < *key, "rows must be sorted");
         let shared = self.last_key.iter().zip(key).take_while(|(last, next)| last == next).count();
         let rest = &key[shared..];
         for number in [shared, rest.len(), value.map_or(0, |value| value.len() + 1)] {

@@ -120,19 +120,19 @@ mod tests {
 
     #[test]
     fn malformed_page_is_rejected() {
-        assert_eq!(Page::decode(&[]), None, "an empty page is not kept");
+        assert_eq!(Page::decode(&[]), None, "an empty page is invalid");
         let good = Page(vec![(1, vec![7, 7]), (15, vec![])]).encode().unwrap();
         assert!(Page::decode(&good).is_some());
         for length in 1..good.len() {
             assert!(Page::decode(&good[..length]).is_none_or(|page| page.0.len() == 1), "cut after {length} bytes");
         }
         let twice = [&good[..], &good[..]].concat();
-        assert_eq!(Page::decode(&twice), None, "places rise");
+        assert_eq!(Page::decode(&twice), None, "positions must increase");
         let key = [3, 0, 0, 0, 0, 0, 0, 0, 0x40];
         assert!(Page(vec![(15, vec![])]).into_rows(&key).is_some());
-        assert_eq!(Page(vec![(16, vec![])]).into_rows(&key), None, "that is the next page's");
+        assert_eq!(Page(vec![(16, vec![])]).into_rows(&key), None, "belongs to the next page");
         let within = [3, 0, 0, 0, 0, 0, 0, 0, 0x41];
-        assert_eq!(Page(vec![(0, vec![])]).into_rows(&within), None, "no page lies there");
+        assert_eq!(Page(vec![(0, vec![])]).into_rows(&within), None, "unaligned page key");
     }
 
     /// Generates realistic row keys: some that share a few pages, and some unpaged.

@@ -150,7 +150,7 @@ impl SledStore {
             return Err(CheckpointError::Panicked { path: self.dir.clone(), message: "it failed earlier".to_owned() });
         }
         let opened = self.db();
-        let db = &opened.as_ref().expect("a folder that is not replaced is open").db;
+        let db = &opened.as_ref().expect("the db is open unless being replaced").db;
         let error = match catch_unwind(AssertUnwindSafe(|| work(db))) {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(source)) => CheckpointError::Sled { path: self.dir.clone(), source },

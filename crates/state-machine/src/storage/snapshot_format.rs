@@ -110,7 +110,7 @@ impl SnapshotWriter {
     /// Writes the next row. Keys must be in ascending order.
     pub(super) fn write_row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         assert_row_size(key, value);
-        assert!(self.rows == 0 || *key > *self.last_key, "rows come in key order");
+        assert!(self.rows == 0 || *key > *self.last_key, "rows must be sorted");
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
         self.rows += 1;

@@ -149,8 +149,7 @@ impl AccessTable {
     /// Replaces an entry with one of the same name, or removes it if `new` is `None`.
     pub(super) fn replace(&mut self, id: PrincipalId, new: Option<AccessEntry>, tracker: &mut ChangeTracker) {
         self.record_change(self.is_token_required(), tracker);
-        let PrincipalRow { entry: old, dirty_state } =
-            self.entries.remove(&id).expect("a caller that changes is known");
+        let PrincipalRow { entry: old, dirty_state } = self.entries.remove(&id).expect("the principal exists");
         self.by_name.remove(&old.name);
         self.by_token.retain(|_, owner| *owner != id);
         self.bytes -= entry_bytes(&old.name, &old.namespaces);

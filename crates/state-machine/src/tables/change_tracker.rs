@@ -150,7 +150,7 @@ impl ChangeTracker {
         }
         let index = u32::try_from(self.dirty_keys.len()).ok().filter(|index| *index < NEW_BIT);
         self.dirty_keys.push(Some(key));
-        index.expect("the list is settled long before")
+        index.expect("the list is drained before it overflows")
     }
 
     /// Records that a row is about to change. Returns the state that the caller must store in the row. `encode_old`
@@ -263,7 +263,7 @@ impl ChangeTracker {
 
     /// Takes the changes since the last checkpoint. All dirty rows must have been hashed.
     pub(super) fn take_changes(&mut self) -> ChangedRows {
-        assert!(self.dirty_keys.is_empty(), "all rows are settled");
+        assert!(self.dirty_keys.is_empty(), "unhashed rows remain");
         // The number wraps around after about twenty years of checkpoints.
         self.checkpoint_number = self.checkpoint_number % (DIRTY_BIT - 1) + 1;
         ChangedRows(std::mem::take(&mut self.changes))

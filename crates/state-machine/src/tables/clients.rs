@@ -90,7 +90,7 @@ impl Tables {
     pub(crate) fn decrement_live_grants(&mut self, slot: SlotId) -> Option<FencingToken> {
         let state = &mut self.requests.row_mut(slot).value.state;
         let RequestState::Granted { first_token, live_grant_count, .. } = state else {
-            unreachable!("a grant is of a granted request")
+            unreachable!("a grant's request is granted")
         };
         // This count is not stored, so the change need not be tracked.
         *live_grant_count -= 1;

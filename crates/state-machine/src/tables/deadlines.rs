@@ -54,10 +54,10 @@ impl<T: Copy + Ord + fmt::Debug> DeadlineQueue<T> {
 
     fn remove(&mut self, deadline: LogTime, item: T) {
         let Entry::Occupied(mut items) = self.by_deadline.entry(deadline) else {
-            unreachable!("{item:?} has a deadline at {deadline}")
+            unreachable!("{item:?} has no deadline at {deadline}")
         };
         let removed = items.get_mut().remove(item);
-        assert!(removed, "{item:?} has a deadline at {deadline}");
+        assert!(removed, "{item:?} has no deadline at {deadline}");
         if items.get().is_empty() {
             items.remove();
             if deadline == self.earliest {
@@ -125,6 +125,6 @@ impl DeadlineIndex {
             let request = self.requests.first_at(earliest).map(ExpiryItem::Request);
             request.into_iter().chain(self.others.first_at(earliest)).min()
         });
-        Some((earliest, item.expect("there is no time without items")))
+        Some((earliest, item.expect("every deadline has an item")))
     }
 }

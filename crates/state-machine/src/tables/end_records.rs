@@ -76,7 +76,7 @@ impl Tables {
         self.lease_ends.remove(lease, &mut self.tracker);
         self.lease_ends.insert(lease, end, &mut self.tracker);
         if self.lease_ends.len() > max {
-            let oldest = self.lease_ends.oldest_lease().expect("there are too many");
+            let oldest = self.lease_ends.oldest_lease().expect("the table is not empty");
             self.lease_ends.remove(oldest, &mut self.tracker);
         }
     }

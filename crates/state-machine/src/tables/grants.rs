@@ -58,7 +58,7 @@ impl Tables {
     }
 
     pub(crate) fn set_value(&mut self, token: FencingToken, version: u64, value: &[u8]) {
-        let slot = self.grants.find(&token).expect("a grant whose value is set exists");
+        let slot = self.grants.find(&token).expect("the grant exists");
         let grant = &mut self.grants.row_mut(slot).value;
         let encoded = || grant.encode(&self.locks, &self.leases, &self.requests);
         grant.dirty_state = self.tracker.record_update(grant.dirty_state, || RowKey::Grant(token), encoded);

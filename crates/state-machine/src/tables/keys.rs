@@ -244,6 +244,6 @@ mod tests {
             assert_eq!(page_position(&next), Some((next.clone(), 0)));
         }
         assert_eq!(page_position(&RowKey::Instance(1).to_bytes()), None);
-        assert_eq!(page_position(&grant(1)[..8]), None, "no key");
+        assert_eq!(page_position(&grant(1)[..8]), None, "truncated key");
     }
 }

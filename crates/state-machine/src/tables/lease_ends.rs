@@ -73,7 +73,7 @@ impl LeaseEnds {
         let Some(sequence) = self.sequences.remove(&lease) else { return };
         let key = sequence.0 / SEQUENCES_PER_CHUNK;
         let Entry::Occupied(mut chunk) = self.chunks.entry(key) else { return };
-        let index = find_index(chunk.get(), sequence).expect("an end that is known lies in its row");
+        let index = find_index(chunk.get(), sequence).expect("an indexed end is in its chunk");
         let LeaseEndChunk { ends, dirty_state } = chunk.get_mut();
         if ends.len() > 1 {
             *dirty_state = tracker.record_update(*dirty_state, || RowKey::LeaseEnds(key), || codec::encode(ends));

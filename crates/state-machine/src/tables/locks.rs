@@ -157,7 +157,7 @@ mod tests {
             number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let name = LockKey::new("n", &format!("{:03}", (number >> 33) % 700));
             if expected_names.remove(&name) {
-                let slot = locks.find(&name).expect("it is there");
+                let slot = locks.find(&name).expect("the lock exists");
                 locks.update(slot, |lock| lock.set_delayed(false));
             } else {
                 locks.update_or_insert(&name, |lock| lock.set_delayed(true));

@@ -166,7 +166,7 @@ impl LockQueue {
     }
 
     fn add_holder(&mut self, token: FencingToken, mode: Mode) {
-        assert!(self.holders.last().is_none_or(|last| *last < token), "tokens ascend");
+        assert!(self.holders.last().is_none_or(|last| *last < token), "tokens must increase");
         if !self.unblocked.admits(mode, self.occupancy) {
             // An upgrade was granted. The waiters in the prefix were compatible with its shared grant, but conflict
             // with the exclusive one.
@@ -195,7 +195,7 @@ impl Lock {
             }
             *self = Self::WithQueue(queue);
         }
-        let Self::WithQueue(queue) = self else { unreachable!("it was made so") };
+        let Self::WithQueue(queue) = self else { unreachable!("the queue was just created") };
         queue
     }
 
@@ -318,7 +318,7 @@ impl Lock {
     pub(super) fn enqueue(&mut self, waiter: WaiterId, mode: Mode, upgrade: bool) {
         let queue = self.ensure_queue();
         if upgrade {
-            assert!(queue.upgrade.is_none(), "one upgrade waits for a lock");
+            assert!(queue.upgrade.is_none(), "one queued upgrade per lock");
             queue.upgrade = Some(waiter);
             return;
         }

@@ -69,7 +69,7 @@ impl Requests {
     pub(super) fn remove_at(&mut self, slot: SlotId) -> RequestRow {
         let row = self.rows.remove(slot);
         self.len -= 1;
-        let found = self.find_client(row.key.client).expect("a known request is among its client's");
+        let found = self.find_client(row.key.client).expect("a request's client exists");
         let counters = &mut self.by_client.row_mut(found).value;
         counters.remove(row.key.counter);
         if counters.is_empty() {

@@ -77,13 +77,13 @@ fn restore_error_after(change: impl FnOnce(&Fixture, &mut Tables)) -> Option<Str
     match StateMachine::from_rows(std::iter::once(header).chain(rows)) {
         Ok(_) => None,
         Err(RestoreError::Inconsistent(message)) => Some(message),
-        Err(other) => panic!("refused, but not as a contradiction: {other}"),
+        Err(other) => panic!("rejected, but not as inconsistent: {other}"),
     }
 }
 
 fn assert_rejected(expected: &str, change: impl FnOnce(&Fixture, &mut Tables)) {
     match restore_error_after(change) {
-        Some(message) => assert!(message.contains(expected), "refused because {message:?}, not because {expected:?}"),
+        Some(message) => assert!(message.contains(expected), "rejected with {message:?}, expected {expected:?}"),
         None => panic!("accepted, though {expected:?}"),
     }
 }

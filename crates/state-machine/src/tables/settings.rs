@@ -126,7 +126,7 @@ impl Tables {
 
     /// Moves the end of the grace period. `None` ends it.
     pub(crate) fn set_grace_period_end(&mut self, until: Option<LogTime>) {
-        let record = self.restore_record.as_mut().expect("a cluster in its quiet time has an origin");
+        let record = self.restore_record.as_mut().expect("a grace period implies a restore record");
         record.dirty_state =
             self.tracker.record_update(record.dirty_state, || RowKey::RestoreRecord, || tail::encode(&*record));
         record.grace_period_end = until;

@@ -96,7 +96,7 @@ impl Tables {
     }
 
     pub(crate) fn set_waiter_deadline(&mut self, id: WaiterId, deadline: LogTime) {
-        let slot = self.waiters.find(&id).expect("a waiter that is re-armed exists");
+        let slot = self.waiters.find(&id).expect("a re-armed waiter exists");
         let waiter = &mut self.waiters.row_mut(slot).value;
         waiter.dirty_state =
             self.tracker.record_update(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(waiter));
@@ -106,7 +106,7 @@ impl Tables {
 
     /// Replaces a waiter's lease request with another of the same kind.
     pub(crate) fn set_waiter_lease(&mut self, id: WaiterId, lease: LeaseRequest) {
-        let waiter = self.waiters.get_mut(&id).expect("a waiter that is re-armed exists");
+        let waiter = self.waiters.get_mut(&id).expect("a re-armed waiter exists");
         waiter.dirty_state =
             self.tracker.record_update(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(waiter));
         waiter.claim.lease = lease;
@@ -127,7 +127,7 @@ impl Tables {
         match claim.lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => {
                 let namespace = self.find_namespace(&claim.namespace);
-                self.decrement_lease_count(namespace.expect("a namespace with a waiter is known"));
+                self.decrement_lease_count(namespace.expect("a waiter's namespace exists"));
             }
             LeaseRequest::Session { session } => {
                 if let Some(session) = self.leases.get_mut(&session).and_then(|lease| lease.session.as_mut()) {

@@ -213,7 +213,7 @@ fn revocation_cancels_waits_and_unblocks_queue() {
     log.restore_from_rows(Bounds::default());
     revoke(&mut log, "ann");
     assert_eq!(log.ended_waits(), [2, 4].map(|client| (id(client, 1), LossReason::Cancelled, false)));
-    assert_eq!((log.granted_requests(), log.waiters("a")), (vec![id(3, 1)], vec![]), "the reader behind it, at once");
+    assert_eq!((log.granted_requests(), log.waiters("a")), (vec![id(3, 1)], vec![]), "the next reader is granted");
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn anonymous_grants_survive_when_tokens_become_required() {
     assert_eq!(renew_as(&mut log, &with_token("ben"), first.lease), alive_outcome(60_000));
     assert_eq!(renew_as(&mut log, &with_token("eve"), first.lease), RenewOutcome::Denied);
     assert_eq!(log.release(1, "a", first.grants[0].token), released_outcome());
-    assert_eq!((log.holder_token("a"), log.last_grants().len()), (None, 0), "a wait without a name gets nothing");
+    assert_eq!((log.holder_token("a"), log.last_grants().len()), (None, 0), "an anonymous wait is not granted");
     let closed = Outcome::Closed(CloseLeaseOutcome { closed: true, grants_ended: 1 });
     assert_eq!(log.apply(1, close_lease(second.lease)), closed);
     set_token_required(&mut log, false);
@@ -378,11 +378,11 @@ fn leases_of_revoked_principals_expire_and_leave_no_owner_rows() {
     let owner_row_tags = |machine: &mut StateMachine| -> Vec<u8> {
         machine.rows().iter().map(|(key, _)| key[0]).filter(|tag| *tag > 15).collect()
     };
-    assert_eq!(owner_row_tags(&mut log.machine), [] as [u8; 0], "no row is left that says whose they were");
+    assert_eq!(owner_row_tags(&mut log.machine), [] as [u8; 0], "no ownership rows remain");
 }
 
 /// Creates a million leases, lets them all expire together, and returns the duration of the slowest entry.
-#[expect(clippy::disallowed_methods, reason = "it measures")]
+#[expect(clippy::disallowed_methods, reason = "a benchmark")]
 fn longest_entry_during_mass_expiry(with_access: bool) -> Duration {
     const LEASE_COUNT: u64 = 1_000_000;
     const LEASES_PER_ENTRY: u64 = 500;
@@ -412,8 +412,7 @@ fn longest_entry_during_mass_expiry(with_access: bool) -> Duration {
 }
 
 #[test]
-#[ignore = "measures, and takes 2 GB: cargo test --release -p leasehold-state-machine --test state_machine million -- \
-            --ignored --nocapture"]
+#[ignore = "benchmark, needs 2 GB: cargo test --release -p leasehold-state-machine --test state_machine million -- --ignored --nocapture"]
 fn measure_expiry_of_million_leases_with_and_without_access_control() {
     for with_access in [false, true, false, true] {
         let longest = longest_entry_during_mass_expiry(with_access);

@@ -21,7 +21,7 @@ fn deadlock_is_detected_up_to_max_cycle_length() {
             Outcome::Deadlock(Deadlock { cycle, more: 0 }) => {
                 assert_eq!((cycle.len(), length), (DEADLOCK_CYCLE_MAX, cycle.len() as u64));
                 // Only the first steps of the cycle are recorded.
-                let Outcome::Deadlock(again) = log.apply(0, closing) else { panic!("the same answer") };
+                let Outcome::Deadlock(again) = log.apply(0, closing) else { panic!("not a deadlock") };
                 let (recorded, omitted) = cycle.split_at(DEADLOCK_RECORDED_STEPS_MAX);
                 assert_eq!((&*again.cycle, again.more as usize), (recorded, omitted.len()));
             }

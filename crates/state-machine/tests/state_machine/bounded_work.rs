@@ -65,7 +65,7 @@ fn expiry_keeps_up_with_steady_load() {
         log.apply_entry(entry * 100, (0..100).map(acquire).collect());
     }
     let held = log.machine.locks(NAMESPACE, "", None, usize::MAX).len();
-    assert_eq!(held, 11 * 100, "those of the last second");
+    assert_eq!(held, 11 * 100, "the last second's locks");
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn session_grants_count_against_expiry_budget() {
     }
     log.tick(1_001);
     let remaining_locks = |log: &TestLog| log.machine.locks(NAMESPACE, "", None, usize::MAX).len();
-    assert_eq!(remaining_locks(&log), 5, "the second one goes whole, beyond the bound");
+    assert_eq!(remaining_locks(&log), 5, "a session expires whole, even over the limit");
     log.tick(1_002);
     assert_eq!(remaining_locks(&log), 0);
 }
@@ -217,7 +217,7 @@ fn grants_beyond_entry_budget_are_deferred_to_next_entry() {
         log.expect_queued(0, wait_with_last_shared(id(2, n), &[one, other, gate]));
     }
     log.release(1, "gate", gate.grants[0].token);
-    assert_eq!(log.granted_requests(), [id(2, 1), id(2, 2), id(2, 3)], "the last one may go beyond the bound");
+    assert_eq!(log.granted_requests(), [id(2, 1), id(2, 2), id(2, 3)], "the last grant may exceed the limit");
     // The postponed waiters survive a restart, and new requests cannot overtake them.
     log.restore_from_rows(bounds);
     assert!(matches!(log.apply(1, try_lock(id(3, 1), "4/1", 60_000)), Outcome::Held(_)));

@@ -24,7 +24,7 @@ fn late_cancel_does_not_affect_later_attempt_in_session() {
     let first = log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
     log.expect_queued(0, wait_in_session(2, 1, "a", SHARED, 20_000));
     log.expect_queued(1, with_attempt(wait_in_session(2, 1, "a", SHARED, 20_000), 2));
-    assert_eq!(log.cancel(2, id(2, 1), 1), CancelOutcome::Superseded, "the wait goes on");
+    assert_eq!(log.cancel(2, id(2, 1), 1), CancelOutcome::Superseded, "the wait continues");
     log.release(3, "a", first_token(&first));
     assert_eq!(log.cancel(4, id(2, 1), 1), CancelOutcome::Superseded);
     assert!(matches!(log.machine.request(id(2, 1)), RequestView::Granted { attempt: 2, .. }));
@@ -91,7 +91,7 @@ fn cancel_unless_renewed_keeps_renewed_dedicated_lease() {
 
     log.expect_granted(3, try_lock(id(1, 2), "a", 60_000));
     let outcome = log.apply(4, Operation::CancelAcquire(cancel_unless_renewed(id(1, 2))));
-    assert_eq!(outcome, Outcome::Cancelled(CancelOutcome::UndidGrant), "nobody counts on it");
+    assert_eq!(outcome, Outcome::Cancelled(CancelOutcome::UndidGrant), "it was never renewed");
 
     // A cancel from the client itself always takes effect.
     let own = log.expect_granted(5, try_lock(id(1, 3), "a", 60_000));
@@ -143,7 +143,7 @@ fn cancelled_session_wait_leaves_no_orphaned_grant() {
             CancelOutcome::LeftQueue
         };
         assert_eq!(log.cancel(3, id(2, 1), 1), expected);
-        assert_eq!(log.cancel(4, id(2, 1), 1), CancelOutcome::NotFound, "sent again, as the answer was lost");
+        assert_eq!(log.cancel(4, id(2, 1), 1), CancelOutcome::NotFound, "a retry after a lost response");
         let late = log.apply(5, wait_in_session(2, 1, "a", EXCLUSIVE, 20_000));
         assert!(matches!(late, Outcome::Ended(EndedOutcome { reason: LossReason::Cancelled, .. })));
         log.release(6, "a", first_token(&held));

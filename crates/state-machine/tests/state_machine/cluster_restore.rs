@@ -58,9 +58,9 @@ fn nothing_is_granted_until_grace_period_is_ended() {
     assert_eq!(
         log.expect_rejected(GRACE_PERIOD_MS, Operation::Open),
         grace_period_rejection(1),
-        "the last moment counts"
+        "the end is inclusive"
     );
-    assert_eq!(log.machine.earliest_deadline(), Some(LogTime(GRACE_PERIOD_MS)), "log time goes on until then");
+    assert_eq!(log.machine.earliest_deadline(), Some(LogTime(GRACE_PERIOD_MS)), "the grace period is a deadline");
     log.restore_from_rows(Bounds::default());
     assert_eq!(
         log.expect_rejected(GRACE_PERIOD_MS + 1, lock_with_wait(id(1, 2), "a", 60_000, 10_000)),

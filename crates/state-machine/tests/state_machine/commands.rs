@@ -103,7 +103,7 @@ fn multi_lock_acquire_is_all_or_nothing() {
     let mut log = TestLog::bootstrapped();
     let b = log.expect_granted(0, try_lock(id(1, 1), "b", 60_000)).grants[0].token;
     let both = |counter, wait| Operation::Acquire(new_acquire(id(2, counter), &["a", "b"], 60_000, wait));
-    let Outcome::Held(held) = log.apply(1, both(1, Wait::Try)) else { panic!("b is held") };
+    let Outcome::Held(held) = log.apply(1, both(1, Wait::Try)) else { panic!("b should be held") };
     assert_eq!((held.name.as_str(), held.holders[0].token), ("b", b));
     assert_eq!(log.holder_token("a"), None);
     log.expect_queued(2, both(2, Wait::For { wait_ms: 10_000 }));
@@ -170,7 +170,7 @@ fn later_try_lock_attempt_removes_request_from_queue() {
 fn cluster_lease_limit_applies_to_sessions_across_namespaces() {
     let mut log = TestLog::bootstrapped_with(Limits::default(), Bounds { leases_max: 1, ..Bounds::default() });
     open_sessions(&mut log, 1, 1_000);
-    let Operation::OpenSession(open) = open_session(session_id(2), 1_000) else { panic!("it opens a session") };
+    let Operation::OpenSession(open) = open_session(session_id(2), 1_000) else { panic!("not OpenSession") };
     let elsewhere = Operation::OpenSession(OpenSession { namespace: "another".into(), ..open });
     assert_eq!(
         log.expect_rejected(0, elsewhere),
@@ -289,7 +289,7 @@ fn try_lock_precheck_skips_session_of_other_namespace() {
         other => panic!("{other:?}"),
     };
     assert!(busy(try_lock_in_session(2, 1, "a", EXCLUSIVE)) && busy(elsewhere(try_lock(id(2, 1), "a", 60_000))));
-    assert!(!busy(elsewhere(try_lock_in_session(2, 1, "a", EXCLUSIVE))), "its session is not open there");
+    assert!(!busy(elsewhere(try_lock_in_session(2, 1, "a", EXCLUSIVE))), "no such session in that namespace");
 }
 
 /// These entries must reach followers immediately, because calls there may be waiting for them.
@@ -305,11 +305,11 @@ fn effects_report_whether_entry_ended_waits() {
         (Effects { outcomes, events: log.events.clone() }.ended_wait_count() > 0, token)
     };
     let (ends, token) = ends_waits(0, vec![try_lock(id(1, 1), "a", 60_000), try_lock(id(1, 2), "b", 60_000)]);
-    assert!(!ends, "grants at once are answers");
+    assert!(!ends, "immediate grants end no wait");
     assert!(!ends_waits(0, vec![lock_with_wait(id(2, 1), "a", 60_000, 10_000)]).0);
     assert!(!ends_waits(0, vec![lock_with_wait(id(3, 1), "a", 60_000, 5_000)]).0);
-    assert!(ends_waits(1, vec![release("a", token.unwrap())]).0, "the next one has it");
-    assert!(ends_waits(5_001, vec![]).0, "one waited in vain");
+    assert!(ends_waits(1, vec![release("a", token.unwrap())]).0, "a waiter is granted");
+    assert!(ends_waits(5_001, vec![]).0, "a wait timed out");
     assert!(!ends_waits(5_002, vec![]).0);
 }
 

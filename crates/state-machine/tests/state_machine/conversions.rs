@@ -15,7 +15,7 @@ fn duplicate_upgrade_does_not_issue_another_token() {
     for at in 1..4 {
         log.expect_queued(at, upgrade.clone());
     }
-    assert_eq!(log.waiters("a"), [id(1, 2)], "one wait, however often it is sent");
+    assert_eq!(log.waiters("a"), [id(1, 2)], "retries share one wait");
     log.release(4, "a", first_token(&other));
     let (_, granted) = log.last_grants().remove(0);
     assert_eq!(log.expect_granted(5, upgrade.clone()).grants, granted.grants);
@@ -32,7 +32,7 @@ fn duplicate_upgrade_does_not_issue_another_token() {
     assert_eq!(log.apply(10, with_attempt(upgrade, 2)), Outcome::Ended(ended));
     assert_eq!(log.holder_token("a"), None);
     let next = log.expect_granted(11, try_lock_in_session(2, 2, "a", EXCLUSIVE));
-    assert_eq!(first_token(&next).0, first_token(&granted).0 + 1, "no token was given out in between");
+    assert_eq!(first_token(&next).0, first_token(&granted).0 + 1, "no token was issued in between");
 }
 
 /// Two upgrades would wait for each other forever, with or without actors.

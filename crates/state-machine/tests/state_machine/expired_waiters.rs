@@ -60,7 +60,7 @@ fn expired_multi_lock_waiter_leaves_both_queues() {
     log.expect_queued(0, both);
     log.expect_queued(0, wait_in_session(3, 1, "b", SHARED, 20_000));
     log.expect_queued(0, wait_in_session(4, 1, "b", SHARED, 20_000));
-    assert_eq!(log.holder_token("b"), None, "the head idles it");
+    assert_eq!(log.holder_token("b"), None, "reserved for the first waiter");
     log.tick(1_001);
     assert_eq!(log.granted_requests(), [id(3, 1), id(4, 1)]);
     assert!(log.waiters("a").is_empty());

@@ -187,7 +187,7 @@ fn mass_expiry_is_spread_over_entries_without_blocking_acquires() {
     // remaining entries, only low-water marks are left, and they expire later.
     let left = LEASE_COUNT as usize - EXPIRIES_PER_ENTRY_MAX - 2 * EXPIRIES_WITH_COMMANDS_MAX - 1;
     (1..left.div_ceil(EXPIRIES_PER_ENTRY_MAX)).for_each(|_| log.tick(1_001));
-    assert_eq!(log.machine.earliest_deadline(), Some(LogTime(1_000)), "the bound is in force");
+    assert_eq!(log.machine.earliest_deadline(), Some(LogTime(1_000)), "the limit applies");
     log.tick(1_001);
     assert!(log.machine.earliest_deadline() > Some(LogTime(1_001)));
     // The hash matches the rows even though they were hashed at different times.
@@ -245,9 +245,9 @@ fn grants_continue_during_mass_expiry() {
         assert_eq!(
             log.machine.earliest_deadline() <= Some(LogTime(1_001)),
             ended < EXPIRING_LEASE_COUNT,
-            "more is due: it is seen"
+            "pending expiries are reported"
         );
     }
     assert_eq!(ended, EXPIRING_LEASE_COUNT);
-    assert!(granted_in_round.is_some(), "the wait behind the last one ended with a grant");
+    assert!(granted_in_round.is_some(), "the last lease's waiter was granted");
 }

@@ -27,7 +27,7 @@ fn try_hold(send: Attempt) -> Operation {
 fn end_hold(log: &mut TestLog, at: u64) -> ReleaseOutcome {
     match log.apply(at, Operation::EndHold(EndHold { request: HOLD_ID })) {
         Outcome::Released(released) => released[0],
-        other => panic!("not the outcome of a release: {other:?}"),
+        other => panic!("not a release outcome: {other:?}"),
     }
 }
 
@@ -54,8 +54,8 @@ fn grant_uses_ttl_of_highest_send_number() {
     assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(1, 1_000), (2, 20_000)]), 19_900);
     assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(2, 20_000), (1, 1_000)]), 19_900);
     assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(2, 1_000), (1, 20_000)]), 1_000);
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(0, 20_000), (0, 1_000)]), 1_000, "without sends, arrival decides");
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER - 1, &[(1, 1_000), (2, 20_000)]), 1_000, "as older builds apply it");
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(0, 20_000), (0, 1_000)]), 1_000, "unnumbered: the last one wins");
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER - 1, &[(1, 1_000), (2, 20_000)]), 1_000, "behavior of older builds");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn resend_never_shortens_wait_deadline() {
 #[test]
 fn grant_from_queue_lasts_until_wait_deadline_unless_renewed() {
     assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(1, DAY_MS)]), QUEUE_POSITION_MS_MAX - 100);
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER - 1, &[(1, DAY_MS)]), DAY_MS, "as older builds apply it");
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER - 1, &[(1, DAY_MS)]), DAY_MS, "behavior of older builds");
     let (mut log, token) = log_with_held_lock(LEVEL_HOLD_ORDER);
     log.expect_queued(0, waiting_hold(1, DAY_MS));
     log.release(100, "a", token);
@@ -86,7 +86,7 @@ fn higher_send_number_takes_effect_after_duplicates() {
     assert!(matches!(log.apply(1, try_hold(2)), Outcome::Held(_)));
     log.release(2, "a", token);
     for late in [waiting_hold(1, 9_000), try_hold(2)] {
-        assert!(matches!(log.apply(3, late), Outcome::Held(_)), "the refusal stands");
+        assert!(matches!(log.apply(3, late), Outcome::Held(_)), "still denied");
     }
     assert_eq!(log.holder_token("a"), None);
     log.expect_granted(4, try_hold(3));

@@ -36,7 +36,7 @@ fn delayed_attempt_is_superseded_by_limit_rejection() {
         assert_eq!(log.expect_rejected(4, with_attempt(try_lock(id(2, 1), "b", 60_000), 2)), limit_reached);
         assert_eq!(log.holder_token("b"), None);
         assert_eq!(log.expect_rejected(5, with_attempt(try_lock(id(2, 1), "c", 60_000), 3)), Rejection::BodyMismatch);
-        assert_eq!(log.machine.request(id(2, 1)), RequestView::Unknown, "it has had no effect");
+        assert_eq!(log.machine.request(id(2, 1)), RequestView::Unknown, "it had no effect");
         log.restore_from_rows(Bounds::default());
     }
     log.expect_granted(6, with_attempt(try_lock(id(2, 1), "b", 60_000), 3));

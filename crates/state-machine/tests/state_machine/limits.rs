@@ -45,7 +45,7 @@ fn namespace_inherits_cluster_limits_unless_overridden() {
         log.apply(2, change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, None)])),
         limit_changed_outcome(Limit::LeasesMax, 7, 100)
     );
-    assert_eq!(log.machine.cluster_usage()[4].used, 0, "nothing is left of its own limits");
+    assert_eq!(log.machine.cluster_usage()[4].used, 0, "its overrides are removed");
     log.restore_from_rows(Bounds::default());
     assert_eq!(log.machine.limits(NAMESPACE), log.machine.limits("another"));
 }
@@ -78,7 +78,7 @@ fn apply_changes(rows: &mut std::collections::BTreeMap<Vec<u8>, Vec<u8>>, machin
     for row in machine.take_changes().rows {
         match row.value {
             Some(value) => drop(rows.insert(row.key, value)),
-            None => assert!(rows.remove(&row.key).is_some(), "{:?} was there", row.key),
+            None => assert!(rows.remove(&row.key).is_some(), "{:?} did not exist", row.key),
         }
     }
 }
@@ -156,7 +156,7 @@ fn number_of_namespaces_with_overrides_is_bounded() {
     assert_eq!(log.expect_rejected(0, set_override("b")), full);
     log.apply(0, set_override("a"));
     log.apply(0, change_limits(Some("a"), &[(Limit::LeasesMax, None)]));
-    assert!(matches!(log.apply(0, set_override("b")), Outcome::LimitsChanged(_)), "there is room again");
+    assert!(matches!(log.apply(0, set_override("b")), Outcome::LimitsChanged(_)), "below the limit again");
 }
 
 #[test]

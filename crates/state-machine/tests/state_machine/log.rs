@@ -103,7 +103,7 @@ impl TestLog {
     pub fn expect_rejected(&mut self, at: u64, operation: Operation) -> Rejection {
         match self.apply(at, operation) {
             Outcome::Refused(rejection) => rejection,
-            other => panic!("not refused: {other:?}"),
+            other => panic!("not rejected: {other:?}"),
         }
     }
 
@@ -150,7 +150,7 @@ impl TestLog {
     pub fn restore_from_rows(&mut self, bounds: Bounds) {
         let hash = self.machine.state_hash();
         let rows = self.machine.rows();
-        let mut copy = StateMachine::from_rows(rows.clone()).expect("rows make a machine").with_bounds(bounds);
+        let mut copy = StateMachine::from_rows(rows.clone()).expect("rows should restore").with_bounds(bounds);
         assert_eq!(copy.state_hash(), hash);
         assert_eq!(copy.rows(), rows);
         self.machine = copy;

@@ -37,7 +37,7 @@ fn scan_includes_waiter_granted_between_chunks() {
         }
         log.release(2, "a", held);
         while scan.scan_next_chunk(&log.machine) {}
-        assert_eq!(scan.finish(&log.machine), HOUR_MS, "granted after {chunks} looks");
+        assert_eq!(scan.finish(&log.machine), HOUR_MS, "granted after {chunks} chunks");
     }
 }
 
@@ -54,8 +54,8 @@ fn scan_includes_lease_granted_after_last_chunk_if_limits_change() {
 
 /// Measures how long the scan blocks client requests.
 #[test]
-#[ignore = "a measurement: cargo test --release -p leasehold-state-machine million_leases -- --ignored --nocapture"]
-#[expect(clippy::disallowed_methods, reason = "real time is what it measures")]
+#[ignore = "benchmark: cargo test --release -p leasehold-state-machine million_leases -- --ignored --nocapture"]
+#[expect(clippy::disallowed_methods, reason = "measures real time")]
 fn measure_scan_of_million_leases() {
     const LEASE_COUNT: u64 = 1_000_000;
     let mut log = TestLog::bootstrapped();

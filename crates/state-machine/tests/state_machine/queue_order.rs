@@ -19,7 +19,7 @@ fn readers_and_writers_are_granted_in_queue_order() {
         let last = held.pop().unwrap();
         for other in held {
             log.release(1, "a", other);
-            assert!(log.granted_requests().is_empty(), "the other reader still holds");
+            assert!(log.granted_requests().is_empty(), "the other reader still holds it");
         }
         log.release(1, "a", last);
         assert_eq!(log.granted_requests(), expected.iter().map(|client| id(*client, 1)).collect::<Vec<_>>());

@@ -12,7 +12,7 @@ fn release_grants_next_waiter_in_same_entry() {
     log.expect_queued(20, lock_with_wait(id(2, 1), "a", 5_000, 10_000));
     let outcomes = log.apply_entry(30, vec![release("a", first.grants[0].token), try_lock(id(3, 1), "a", 5_000)]);
     assert_eq!(outcomes[0], Outcome::Released(vec![released_outcome()]));
-    let Outcome::Held(held) = &outcomes[1] else { panic!("nobody overtakes the waiter") };
+    let Outcome::Held(held) = &outcomes[1] else { panic!("the waiter was overtaken") };
     assert_eq!(held.holders[0].token, FencingToken(COUNTER_START + 1));
     let kinds: Vec<&EventKind> = log.events.iter().map(|event| &event.kind).collect();
     assert!(matches!(
@@ -42,17 +42,17 @@ fn release_with_token_of_another_lock_is_rejected() {
     let a = log.expect_granted(0, try_lock(id(1, 1), "a", 5_000)).grants[0].token;
     let b = log.expect_granted(0, try_lock(id(1, 2), "b", 5_000)).grants[0].token;
     let wrong_token = |token| Rejection::WrongToken { token, name: "a".into() };
-    assert_eq!(log.expect_rejected(1, release("a", b)), wrong_token(b), "held by another lock");
+    assert_eq!(log.expect_rejected(1, release("a", b)), wrong_token(b), "another lock's token");
     log.release(1, "b", b);
-    assert_eq!(log.expect_rejected(1, release("a", b)), wrong_token(b), "lost by another lock");
+    assert_eq!(log.expect_rejected(1, release("a", b)), wrong_token(b), "another lock's old token");
     assert_eq!(
         log.expect_rejected(1, release("a", FencingToken(COUNTER_START + 2))),
         wrong_token(FencingToken(COUNTER_START + 2)),
-        "not yet given"
+        "not yet issued"
     );
     assert_eq!(log.expect_rejected(1, release("a", FencingToken(0))), wrong_token(FencingToken(0)));
     let unknown = log.release(1, "a", FencingToken(COUNTER_START - 1));
-    assert_eq!(unknown, not_released_outcome(None), "old, and not remembered");
+    assert_eq!(unknown, not_released_outcome(None), "too old to be recorded");
     assert_eq!(log.holder_token("a"), Some(a));
 }
 
@@ -65,7 +65,7 @@ fn closing_lease_releases_its_locks_to_waiters() {
     let close = Operation::CloseLease(CloseLease { lease: granted.lease });
     assert_eq!(log.apply(1, close.clone()), Outcome::Closed(CloseLeaseOutcome { closed: true, grants_ended: 2 }));
     let order: Vec<RequestId> = log.last_grants().iter().map(|(request, _)| *request).collect();
-    assert_eq!(order, [id(2, 1), id(3, 1)], "in log order, over all freed locks");
+    assert_eq!(order, [id(2, 1), id(3, 1)], "in log order across all freed locks");
     assert_eq!(log.apply(2, close), Outcome::Closed(CloseLeaseOutcome { closed: false, grants_ended: 0 }));
     assert_eq!(log.renew(3, granted.lease, None), RenewOutcome::Gone { reason: Some(LossReason::LeaseClosed) });
 }
@@ -192,13 +192,13 @@ fn repeated_release_reports_released_after_many_later_holders() {
     let was_released = not_released_outcome(Some(LossReason::Released));
     for at in [2_000, 30_000, 1_000 + REQUEST_RETENTION_MS] {
         assert_eq!(log.release(at, "a", first), was_released, "at {at} ms");
-        assert_eq!(log.release(at, "b", expired), not_released_outcome(None), "it was lost");
+        assert_eq!(log.release(at, "b", expired), not_released_outcome(None), "it expired");
         log.restore_from_rows(Bounds::default());
     }
     assert_eq!(
         log.release(1_000 + 2 * REQUEST_RETENTION_MS, "a", first),
         not_released_outcome(None),
-        "it is not kept for ever"
+        "the record expires"
     );
 }
 

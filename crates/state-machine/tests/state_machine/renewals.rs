@@ -42,7 +42,7 @@ fn batch_renewal_returns_outcome_per_lease() {
     let Outcome::Renewed(renewed) =
         log.apply(900, Operation::Renew(Renew { leases: (0..1_001).map(lease).collect(), all_or_nothing: false }))
     else {
-        panic!("renewals are answered one by one")
+        panic!("expected an outcome per renewal")
     };
     assert!(renewed[..1_000].iter().all(|one| *one == alive_outcome(1_000)));
     assert_eq!(renewed[1_000], RenewOutcome::Gone { reason: None });

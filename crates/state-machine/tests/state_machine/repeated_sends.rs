@@ -15,7 +15,7 @@ fn abandon_operation(request: RequestId, attempt: u32) -> Operation {
 fn apply_abandon(log: &mut TestLog, at: u64, request: RequestId, attempt: u32) -> CancelOutcome {
     match log.apply(at, abandon_operation(request, attempt)) {
         Outcome::Cancelled(cancelled) => cancelled,
-        other => panic!("not what an abandoned call comes to: {other:?}"),
+        other => panic!("not a cancel outcome: {other:?}"),
     }
 }
 
@@ -43,7 +43,7 @@ fn abandoning_only_send_ends_grant_or_wait() {
     log.expect_queued(1, lock_with_wait(id(3, 1), "a", 10_000, 10_000));
     assert_eq!(apply_abandon(&mut log, 2, id(2, 1), 1), CancelOutcome::LeftQueue);
     assert_eq!(apply_abandon(&mut log, 3, id(1, 1), 1), CancelOutcome::UndidGrant);
-    assert_eq!(log.last_grants()[0].0, id(3, 1), "and the next one has it");
+    assert_eq!(log.last_grants()[0].0, id(3, 1), "the next waiter has it");
     // Duplicates still in flight acquire nothing. The next attempt is treated as a new request.
     let late = log.apply(4, try_lock(id(1, 1), "b", 10_000));
     assert_eq!(late, Outcome::Refused(Rejection::BodyMismatch));

@@ -46,7 +46,7 @@ fn state_round_trips_through_rows() {
     assert_eq!(
         tags.into_iter().collect::<Vec<_>>(),
         (0..=12).collect::<Vec<_>>(),
-        "every table has a row, but for that of `refounding`"
+        "every table but the restore record has a row"
     );
     let mut copy = StateMachine::from_rows(rows.clone()).unwrap();
     assert_eq!(copy.rows(), rows);
@@ -162,7 +162,7 @@ fn rows_created_and_deleted_between_checkpoints_are_not_written() {
     log.release(11, "short", granted.grants[0].token);
     let hash = log.machine.state_hash();
     let changes = log.machine.take_changes();
-    assert!(changes.rows.iter().all(|row| row.value.is_some()), "no row is removed that was never there");
+    assert!(changes.rows.iter().all(|row| row.value.is_some()), "only existing rows are removed");
     assert!(!changes.rows.iter().any(|row| row.key[0] == 2 || row.key[0] == 3), "neither lease nor grant");
     assert_eq!(log.machine.state_hash(), hash);
 }
@@ -188,7 +188,7 @@ fn lease_end_records_are_packed_into_shared_rows() {
         let rows = log.machine.rows();
         // A row covers 128 sequence numbers, and each end uses two: one for the lock and one for the lease.
         let written = rows.iter().filter(|(key, _)| key[0] == tag).count();
-        assert!((1..=300 / ends_per_row + 2).contains(&written), "{written} rows of 300 ends: {reason:?}");
+        assert!((1..=300 / ends_per_row + 2).contains(&written), "{written} rows for 300 ends: {reason:?}");
         let changes = log.machine.take_changes().rows;
         let changed = changes.iter().filter(|row| row.key[0] == tag).count();
         assert!(changed <= 2 * (100 / ends_per_row + 2), "{changed} rows changed by 100 ends: {reason:?}");
@@ -199,7 +199,7 @@ fn lease_end_records_are_packed_into_shared_rows() {
             assert_eq!(copy.lease_end_reason(lease), end, "lease {at}: {reason:?}");
             // At least the newest 300 records are retained, plus those that share a row with them.
             assert!(end == Some(reason) || (end.is_none() && at < 2_700), "lease {at}: {end:?}, not {reason:?}");
-            assert!(end.is_none() || at + 300 + 1_024 >= 3_000, "lease {at} is remembered for ever: {reason:?}");
+            assert!(end.is_none() || at + 300 + 1_024 >= 3_000, "lease {at} is never evicted: {reason:?}");
         }
     }
 }
@@ -217,7 +217,7 @@ fn changed_row_count_accumulates_until_take_changes() {
     assert_eq!(log.machine.changed_row_count(), 4, "lease, grant, request and instance");
     log.machine.state_hash();
     log.tick(20);
-    assert_eq!(log.machine.changed_row_count(), 4, "computing the hash takes nothing");
+    assert_eq!(log.machine.changed_row_count(), 4, "hashing does not drain changes");
     log.expect_granted(30, modify_acquire(try_lock(id(5, 2), "e", 60_000), |a| a.lowest_unanswered = 2));
     assert_eq!(log.machine.changed_row_count(), 7, "a row that changes twice counts once");
     assert_eq!(log.machine.take_changes().rows.len(), 1 + 7);
@@ -226,7 +226,7 @@ fn changed_row_count_accumulates_until_take_changes() {
     let short = log.expect_granted(40, try_lock(id(6, 1), "short", 60_000));
     log.release(40, "short", short.grants[0].token);
     let changed = log.machine.changed_row_count();
-    assert_eq!(log.machine.take_changes().rows.len(), 1 + changed, "what came and went since is not counted");
+    assert_eq!(log.machine.take_changes().rows.len(), 1 + changed, "transient rows are not counted");
 }
 
 /// Peeking has no side effects and returns the hash of the current rows.
@@ -249,7 +249,7 @@ fn blank_entry_updates_applied_id_and_state_hash() {
     let (entry, hash) = (EntryId { leader: log.leader, index: log.index + 1 }, log.machine.state_hash());
     log.machine.apply_blank(entry);
     assert_eq!(log.machine.applied(), Some(entry));
-    assert_ne!(log.machine.state_hash(), hash, "it says which entry was applied");
+    assert_ne!(log.machine.state_hash(), hash, "the hash covers the applied id");
 }
 
 #[test]

@@ -64,8 +64,8 @@ fn longest_wait_and_contended_locks_are_scanned_in_chunks() {
     log.expect_queued(LOCK_COUNT, lock_with_wait(id(3, 1), "job/7", 60_000, 9_000));
     let machine = &log.machine;
     let chunks = || (0..).map_while(|chunk_index| machine.longest_wait_in_chunk(chunk_index));
-    assert!(chunks().count() > 1, "it is read in parts");
-    assert_eq!(chunks().max(), Some(LOCK_COUNT - 1), "since 1 ms of log time");
+    assert!(chunks().count() > 1, "spans several chunks");
+    assert_eq!(chunks().max(), Some(LOCK_COUNT - 1), "waiting since log time 1");
 
     let contended = |prefix: &str, after: Option<&ContendedLock>| {
         let chunks = (0..).map_while(|chunk_index| {
@@ -76,9 +76,9 @@ fn longest_wait_and_contended_locks_are_scanned_in_chunks() {
     let all = contended("", None);
     let names: Vec<&str> = all.iter().map(|lock| lock.name.as_str()).collect();
     let expected: Vec<String> = (1..=LOCK_COUNT).map(|lock| format!("job/{lock}")).collect();
-    assert_eq!(names, expected, "in the order of the waits, each with its oldest waiter");
+    assert_eq!(names, expected, "ordered by each lock's oldest waiter");
     let seventh = all.iter().nth(6).unwrap();
-    assert_eq!(contended("", Some(seventh)).len() as u64, LOCK_COUNT - 7, "its younger waiter does not list it again");
+    assert_eq!(contended("", Some(seventh)).len() as u64, LOCK_COUNT - 7, "a later waiter adds no duplicate");
     assert_eq!(contended("job/200", None).len(), 2, "job/200 and job/2000");
     let page = |chunk_index| {
         machine.contended_locks_in_chunk(|_| true, "", Some(seventh), seventh.oldest_waiter + 10, chunk_index)

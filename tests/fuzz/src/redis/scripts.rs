@@ -39,7 +39,7 @@ pub fn run(data: &[u8]) -> bool {
         check_evaluation(script);
     }
     check_evaluation(
-        &Script::parse(programs::generate_program(data).as_bytes()).expect("the generator writes what is understood"),
+        &Script::parse(programs::generate_program(data).as_bytes()).expect("generated scripts should parse"),
     );
     script.is_ok()
 }

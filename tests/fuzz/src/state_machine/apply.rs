@@ -41,7 +41,7 @@ pub fn bytes_seeds() -> Vec<Vec<u8>> {
         for entry in generate_and_apply(&log) {
             let commands: Vec<Bytes> = entry.batch.commands.iter().map(codec::encode_command).collect();
             let bytes = codec::encode_batch(entry.batch.at, entry.batch.stamped_by, &commands);
-            let length = u16::try_from(bytes.len()).expect("drawn batches are short");
+            let length = u16::try_from(bytes.len()).expect("generated batches are short");
             seed.extend_from_slice(&length.to_le_bytes());
             seed.extend_from_slice(&bytes);
         }

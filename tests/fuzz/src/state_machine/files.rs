@@ -24,7 +24,7 @@ impl ScratchDir {
         static COUNTER: AtomicU64 = AtomicU64::new(0);
         let number = COUNTER.fetch_add(1, Ordering::Relaxed);
         let dir = std::env::temp_dir().join(format!("leasehold-fuzz-{}-{number}", std::process::id()));
-        fs::create_dir_all(&dir).expect("a temporary folder");
+        fs::create_dir_all(&dir).expect("create temp dir");
         Self(dir)
     }
 }
@@ -49,12 +49,12 @@ pub fn run_records(data: &[u8]) -> bool {
     }
     let scratch = ScratchDir::new();
     let path = scratch.0.join("identity");
-    fs::write(&path, &content).expect("a file in a temporary folder");
+    fs::write(&path, &content).expect("write temp file");
     let Ok(record) = read_record(&path, MAGIC, VERSION) else { return false };
-    let payload = record.expect("the file is there");
+    let payload = record.expect("the file exists");
     assert_eq!(payload, content[RECORD_HEADER_BYTES..]);
-    write_record(&path, MAGIC, VERSION, &payload).expect("a record in a temporary folder");
-    assert_eq!(fs::read(&path).expect("the record"), content, "what was read is written otherwise");
+    write_record(&path, MAGIC, VERSION, &payload).expect("write record");
+    assert_eq!(fs::read(&path).expect("read record"), content, "round trip changed the bytes");
     true
 }
 
@@ -63,8 +63,8 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
     let path = scratch.0.join("identity");
     let payloads: [&[u8]; 3] = [b"", b"\x02\x01\xfd\x00", &[7; 300]];
     let seed = |payload: &[u8]| {
-        write_record(&path, MAGIC, VERSION, payload).expect("a record in a temporary folder");
-        [vec![0], fs::read(&path).expect("the record")].concat()
+        write_record(&path, MAGIC, VERSION, payload).expect("write record");
+        [vec![0], fs::read(&path).expect("read record")].concat()
     };
     payloads.into_iter().map(seed).collect()
 }
@@ -89,16 +89,16 @@ pub fn run_snapshots(data: &[u8]) -> bool {
     let scratch = ScratchDir::new();
     let Ok(received) = receive(&scratch, cluster, &chunks) else { return false };
     assert_eq!(received.bytes, sent.len() as u64);
-    assert_eq!(fs::read(&received.path).expect("what was received"), sent);
-    let newest = SnapshotFile::newest(&scratch.0).expect("what was received is whole").expect("and is there");
+    assert_eq!(fs::read(&received.path).expect("read received file"), sent);
+    let newest = SnapshotFile::newest(&scratch.0).expect("the received snapshot is valid").expect("no snapshot");
     assert_eq!(newest.header, received.header);
     let head = received.state_header();
     let Ok(mut state) = received.load() else { return false };
     let head = head.expect("the state has a header");
     assert_eq!((head.applied, head.cluster), (state.applied(), state.cluster()));
     // Any state that loads must be written back byte for byte.
-    let written = SnapshotFile::write_state(&scratch.0, &mut state).expect("a snapshot in a temporary folder");
-    assert_eq!(fs::read(written.path).expect("what was written"), sent, "what was read is written otherwise");
+    let written = SnapshotFile::write_state(&scratch.0, &mut state).expect("write snapshot");
+    assert_eq!(fs::read(written.path).expect("read snapshot"), sent, "round trip changed the bytes");
     true
 }
 
@@ -112,7 +112,7 @@ fn receive(scratch: &ScratchDir, cluster: Option<ClusterId>, chunks: &[&[u8]]) -
     }
     let finished = receiver.finish().and_then(SnapshotFile::persist);
     let file_count = fs::read_dir(&scratch.0).map_or(0, Iterator::count);
-    assert_eq!(file_count, usize::from(finished.is_ok()), "only a whole snapshot stays");
+    assert_eq!(file_count, usize::from(finished.is_ok()), "only complete snapshots remain");
     finished
 }
 
@@ -120,9 +120,9 @@ pub fn snapshot_seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for (number, mut state) in rows::seed_machines().into_iter().enumerate().step_by(3) {
         let scratch = ScratchDir::new();
-        let file = SnapshotFile::write_state(&scratch.0, &mut state).expect("a snapshot in a temporary folder");
+        let file = SnapshotFile::write_state(&scratch.0, &mut state).expect("write snapshot");
         let head = [u8::try_from(number % 4).unwrap_or(0), 200];
-        seeds.push([head.to_vec(), fs::read(file.path).expect("the snapshot")].concat());
+        seeds.push([head.to_vec(), fs::read(file.path).expect("read snapshot")].concat());
     }
     seeds
 }

@@ -41,7 +41,7 @@ impl CheckedMachine {
         let entry = EntryId { leader, index: self.index };
         let before = self.machine.now();
         let effects = self.machine.apply(entry, batch);
-        assert_eq!(self.rebuilt.apply(entry, batch), effects, "after a restart the same entry comes to something else");
+        assert_eq!(self.rebuilt.apply(entry, batch), effects, "the entry has different effects after a restart");
         self.check_log_time(before, leader, batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len());
         self.namespaces.extend(batch.commands.iter().filter_map(|command| namespace_of(&command.operation)));
@@ -54,14 +54,14 @@ impl CheckedMachine {
     fn check_log_time(&self, before: LogTime, leader: LeaderStamp, batch: &Batch) {
         let now = self.machine.now();
         let expected = if leader == batch.stamped_by { before.max(batch.at) } else { before };
-        assert_eq!(now, expected, "log time moves by stamps of the entry's own leader, and never back");
+        assert_eq!(now, expected, "log time follows the entry's own leader and never goes back");
     }
 
     fn check_events(&mut self, effects: &Effects) {
         let mut last = None;
         for event in &effects.events {
             assert_eq!((event.revision.index, event.at), (self.index, self.machine.now()));
-            assert!(last < Some(event.revision), "revisions ascend");
+            assert!(last < Some(event.revision), "revisions must increase");
             last = Some(event.revision);
             if let EventKind::Granted { granted, .. } = &event.kind {
                 for grant in granted.grants.iter() {
@@ -100,8 +100,8 @@ impl CheckedMachine {
             }
         }
         let rows = self.machine.rows();
-        assert!(rows.iter().map(|(key, value)| (key, value)).eq(&self.rows), "the changes do not make the rows");
-        let rebuilt = StateMachine::from_rows(rows).expect("rows of a running machine restore");
+        assert!(rows.iter().map(|(key, value)| (key, value)).eq(&self.rows), "the changes do not match the rows");
+        let rebuilt = StateMachine::from_rows(rows).expect("live rows should restore");
         self.rebuilt = rebuilt.with_bounds(self.bounds);
         assert_eq!(self.rebuilt.state_hash(), self.machine.state_hash());
         // A renewed lease may still be indexed under its old deadline, but only until that deadline passes.

@@ -53,7 +53,7 @@ pub fn dump_lines() -> Vec<Vec<u8>> {
             now: at.0,
             hash: "00",
         };
-        serde_json::to_vec(&line).expect("a line of our own types")
+        serde_json::to_vec(&line).expect("our own types serialize")
     };
     apply::seed_entries().into_iter().enumerate().step_by(8).map(line).collect()
 }

@@ -27,9 +27,9 @@ pub fn run(data: &[u8]) -> bool {
         let _ = decode_header(header);
     }
     let Some(mut machine) = restore(&mut rows) else { return false };
-    assert_eq!(machine.rows(), rows.clone().into_iter().collect::<Vec<_>>(), "what was read is written otherwise");
+    assert_eq!(machine.rows(), rows.clone().into_iter().collect::<Vec<_>>(), "round trip changed the rows");
     let expected = machine.state_hash();
-    let mut restored = StateMachine::from_rows(rows).expect("the same rows");
+    let mut restored = StateMachine::from_rows(rows).expect("rows should restore");
     assert_eq!(restored.state_hash(), expected);
     expire_all(machine);
     true
@@ -65,7 +65,7 @@ fn expire_all(mut machine: StateMachine) {
         machine.apply(EntryId { leader, index }, &batch);
     }
     let rows = machine.rows();
-    let mut restored = StateMachine::from_rows(rows).expect("rows of a running machine restore");
+    let mut restored = StateMachine::from_rows(rows).expect("live rows should restore");
     assert_eq!(restored.state_hash(), machine.state_hash());
     let _ = machine.check_token("n", "a", FencingToken(1));
 }
@@ -93,8 +93,8 @@ pub fn seed_machines() -> Vec<StateMachine> {
 fn encode_rows(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (key, value) in rows {
-        bytes.push(u8::try_from(key.len()).expect("keys of drawn logs are short"));
-        bytes.extend_from_slice(&u16::try_from(value.len()).expect("so are rows").to_le_bytes());
+        bytes.push(u8::try_from(key.len()).expect("generated keys are short"));
+        bytes.extend_from_slice(&u16::try_from(value.len()).expect("rows are short").to_le_bytes());
         bytes.extend_from_slice(&key);
         bytes.extend_from_slice(&value);
     }

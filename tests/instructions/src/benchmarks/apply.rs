@@ -55,7 +55,7 @@ pub(super) fn handover() -> u64 {
                 EventKind::Granted { granted, .. } => Some(granted.grants[0].token),
                 _ => None,
             });
-            token = granted.expect("the next one was granted the lock");
+            token = granted.expect("the next waiter was granted the lock");
             assert!(matches!(effects.outcomes[1], Outcome::Queued(_)), "{:?}", effects.outcomes[1]);
         }
     }
@@ -80,7 +80,7 @@ pub(super) fn renew() -> u64 {
         let commands =
             (0..LEASES_PER_ENTRY / LEASES_PER_COMMAND).map(|nth| command(first + nth * LEASES_PER_COMMAND)).collect();
         for outcome in apply_counted(&mut log, 100, commands).outcomes {
-            let Outcome::Renewed(renewed) = outcome else { panic!("renewed was expected, not {outcome:?}") };
+            let Outcome::Renewed(renewed) = outcome else { panic!("expected Renewed, got {outcome:?}") };
             assert!(renewed.iter().all(|one| matches!(one, RenewOutcome::Alive { .. })));
         }
     }
@@ -100,7 +100,7 @@ pub(super) fn expire() -> u64 {
     while lost < LEASES {
         let events = apply_counted(&mut log, elapsed_ms, Vec::new()).events;
         let newly_lost = events.iter().filter(|event| matches!(event.kind, EventKind::Lost { .. })).count() as u64;
-        assert!(newly_lost > 0, "{lost} of {LEASES} are lost, and nothing more is");
+        assert!(newly_lost > 0, "expiry stalled at {lost} of {LEASES} leases");
         lost += newly_lost;
         elapsed_ms = 1;
     }
@@ -132,7 +132,7 @@ fn apply_small_entries(mut on_interval: impl FnMut(&mut AppliedLog, bool)) -> u6
             }
         }
     }
-    unreachable!("the rounds have no end")
+    unreachable!("the loop is infinite")
 }
 
 /// Computes the state hash, which nodes compare every 64 entries.
@@ -147,6 +147,6 @@ pub(super) fn state_hash() -> u64 {
 pub(super) fn take_changes() -> u64 {
     apply_small_entries(|log, is_counted| {
         let changes = if is_counted { counted(|| log.machine.take_changes()) } else { log.machine.take_changes() };
-        assert!(changes.rows.len() > 1, "rows have changed");
+        assert!(changes.rows.len() > 1, "rows should have changed");
     })
 }

@@ -17,7 +17,7 @@ const TTL_MS: u64 = 30_000;
 
 /// Returns the encoded request that is equivalent to [`lock`].
 fn encoded_request(client_id: u64) -> Bytes {
-    let Operation::Acquire(acquire) = lock(client_id, 1, TTL_MS) else { panic!("an acquire was expected") };
+    let Operation::Acquire(acquire) = lock(client_id, 1, TTL_MS) else { panic!("expected an acquire") };
     let locks = acquire.locks.into_iter().map(|lock| v1::LockRequest { name: lock.name, ..Default::default() });
     let message = v1::AcquireRequest {
         namespace: acquire.namespace,

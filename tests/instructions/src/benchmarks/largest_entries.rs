@@ -67,7 +67,7 @@ fn lock_requests(first: u64, count: u64, mode: Mode) -> Vec<LockRequest> {
 fn granted_tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
     let tokens = |outcome: &Outcome| match outcome {
         Outcome::Granted(granted) => granted.grants.iter().map(|grant| grant.token).collect::<Vec<_>>(),
-        other => panic!("granted was expected, not {other:?}"),
+        other => panic!("expected Granted, got {other:?}"),
     };
     outcomes.iter().flat_map(tokens).collect()
 }
@@ -113,7 +113,7 @@ pub(super) fn renew_many() -> u64 {
     while leases.len() < 30_000 {
         let first = 1 + leases.len() as u64;
         for outcome in log.apply((first..first + 3_000).map(make).collect()).outcomes {
-            let Outcome::Granted(granted) = outcome else { panic!("granted was expected, not {outcome:?}") };
+            let Outcome::Granted(granted) = outcome else { panic!("expected Granted, got {outcome:?}") };
             leases.push(granted.lease);
         }
     }

@@ -124,7 +124,7 @@ pub(crate) fn open_session(client_id: u64) -> Operation {
 pub(crate) fn granted_tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
     let token = |outcome: &Outcome| match outcome {
         Outcome::Granted(granted) => granted.grants[0].token,
-        other => panic!("granted was expected, not {other:?}"),
+        other => panic!("expected Granted, got {other:?}"),
     };
     outcomes.iter().map(token).collect()
 }

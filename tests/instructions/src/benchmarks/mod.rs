@@ -66,7 +66,7 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
 fn counted<T>(work: impl FnOnce() -> T) -> T {
     let (mut work, mut result) = (Some(work), None);
     counted_region(&mut || result = work.take().map(|work| work()));
-    result.expect("the work was done once")
+    result.expect("the closure ran once")
 }
 
 /// callgrind matches this function by name and counts from its call to its return. It is not generic, so the binary has

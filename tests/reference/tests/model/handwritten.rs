@@ -140,7 +140,7 @@ fn adjacent_readers_are_granted_together_without_overtaking_writer() {
         assert!(matches!(pair.acquire_dedicated(1, "a", mode, WAIT), Outcome::Queued(_)));
     }
     pair.release(2, "a", first);
-    assert_eq!(pair.granted_counters(), [2, 3], "both readers at the head, and not the one behind the writer");
+    assert_eq!(pair.granted_counters(), [2, 3], "only the two readers ahead of the writer are granted");
 }
 
 /// A request for more permits than are available waits and is not overtaken.
@@ -152,7 +152,7 @@ fn permits_are_summed_and_granted_in_queue_order() {
     assert!(matches!(pair.acquire_dedicated(0, "a", permits(2), WAIT), Outcome::Queued(_)));
     assert!(
         matches!(pair.acquire_dedicated(0, "a", permits(1), Wait::Try), Outcome::Held(_)),
-        "it would fit, but it is behind"
+        "must not jump the queue"
     );
     let other = pair.acquire_dedicated(0, "a", Mode::Permits { permits: 1, limit: 4 }, Wait::Try);
     assert_eq!(other, Outcome::Refused(Rejection::LimitConflict { name: "a".into(), limit: 3, asked: 4 }));
@@ -177,7 +177,7 @@ fn upgrade_jumps_queue_and_second_upgrade_returns_deadlock() {
     let cancel = CancelAcquire { request: RequestId { client: 1, counter: 4 }, attempt: 1, unless_renewed: false };
     let Outcome::Cancelled(CancelOutcome::Kept { mode: X, .. }) = pair.apply(3, Operation::CancelAcquire(cancel))
     else {
-        panic!("a granted convert is kept")
+        panic!("a granted conversion is kept")
     };
 }
 
@@ -196,7 +196,11 @@ fn abandon_takes_effect_only_if_request_was_sent_once() {
         assert_eq!(pair.apply(2, abandon(1)), Outcome::Cancelled(CancelOutcome::Superseded), "sent twice");
         if let Some(before) = before {
             pair.release(3, name, before);
-            assert_eq!(pair.apply(3, abandon(1)), Outcome::Cancelled(CancelOutcome::Superseded), "granted since");
+            assert_eq!(
+                pair.apply(3, abandon(1)),
+                Outcome::Cancelled(CancelOutcome::Superseded),
+                "granted in the meantime"
+            );
         }
         expect_token(&pair.apply(4, Operation::Acquire(next)));
         for attempt in [1, 2] {
@@ -253,7 +257,7 @@ fn lock_delay_blocks_through_its_last_millisecond() {
     let force = ForceRelease { namespace: "app".into(), name: "a".into(), token: held, reason: "why".into() };
     pair.apply(10, Operation::ForceRelease(force));
     let Outcome::Held(held) = pair.acquire_dedicated(510, "a", X, Wait::Try) else {
-        panic!("the delay runs until 510")
+        panic!("the delay lasts until 510")
     };
     assert_eq!((held.holders.len(), held.delay_left_ms), (0, 1));
     expect_token(&pair.acquire_dedicated(511, "a", X, Wait::Try));
@@ -326,7 +330,7 @@ fn upgrade_reports_existing_cycle_through_its_actor() {
     }
     // x is the only holder, so its upgrade is granted immediately. Now z waits for x, and x waits for z.
     expect_token(&pair.convert(1, shared, "dd", X, WAIT));
-    let Outcome::Deadlock(deadlock) = pair.convert(2, other, "a", X, WAIT) else { panic!("z is in a cycle") };
+    let Outcome::Deadlock(deadlock) = pair.convert(2, other, "a", X, WAIT) else { panic!("z should deadlock") };
     let steps: Vec<_> = deadlock.cycle.iter().map(|step| (step.actor.as_str(), step.name.as_str())).collect();
     assert_eq!(steps, [("z", "dd"), ("x", "c")]);
 }

@@ -88,7 +88,7 @@ fn run_seed(seed: u64, commands: u64) -> Coverage {
     let coverage = RefCell::new(Coverage::default());
     let (mut count, mut logs) = (0, 0);
     while count < commands {
-        let mut tree = strategy.new_tree(&mut runner).expect("every draw is a log");
+        let mut tree = strategy.new_tree(&mut runner).expect("log generation succeeds");
         let log = tree.current();
         let mut run = ComparisonRun::new(log.tight_bounds);
         logs += 1;
@@ -141,7 +141,7 @@ fn state_machine_matches_reference_model_on_random_logs() {
     for (seed, worker) in workers {
         match worker.join() {
             Ok(worker) => coverage.merge(worker),
-            Err(_) => panic!("the part with seed {seed} failed: see above"),
+            Err(_) => panic!("the run with seed {seed} failed: see above"),
         }
     }
     println!("{coverage}");

@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn every_fault_has_a_role_and_every_cell_is_applicable() {
         for fault in ChaosFault::all() {
-            assert!(!fault.roles().is_empty(), "{fault} is brought on nobody");
+            assert!(!fault.roles().is_empty(), "{fault} targets no role");
         }
         assert!(Coverage::cells().all(|cell| cell.fault.inapplicable_reason(cell.role).is_none()));
     }

@@ -222,7 +222,7 @@ mod tests {
         let now = CpuUsage { total: 200, busy: 130, process_tree: 30 };
         assert!((now.stolen_share_since(earlier) - 0.6).abs() < 1e-9);
         let alone = CpuUsage { total: 200, busy: 150, process_tree: 110 };
-        assert!(alone.stolen_share_since(earlier).abs() < 1e-9, "what one burns oneself is no excuse");
+        assert!(alone.stolen_share_since(earlier).abs() < 1e-9, "own CPU usage is not stolen time");
     }
 
     #[test]
@@ -243,7 +243,7 @@ mod tests {
         samples.lock().unwrap().stolen_time += Duration::from_secs(3_600);
         assert!(!deadline.has_expired() && deadline.effective_timeout() == Duration::from_secs(3_600));
         let next = monitor.deadline(Duration::ZERO);
-        assert_eq!(next.effective_timeout(), Duration::ZERO, "what was taken before is not counted");
+        assert_eq!(next.effective_timeout(), Duration::ZERO, "earlier stolen time is not counted");
     }
 
     #[test]

@@ -259,11 +259,11 @@ mod tests {
         let dead = ExclusionVerdict::from_records(&[grant(1, 1, 0, 10), renewal(1, 1, 10, 20, Response::LeaseGone)]);
         assert_eq!((dead.expired_grants, dead.overlaps), (1, 0));
         let late = ExclusionVerdict::from_records(&[grant(1, 1, 0, 10), renewal(1, 1, 10, 80, Response::LeaseGone)]);
-        assert_eq!(late.expired_grants, 0, "it may have been alive when it was granted");
+        assert_eq!(late.expired_grants, 0, "the lease may have been alive when granted");
         let out_of_order =
             ExclusionVerdict::from_records(&[grant(1, 2, 0, 10), release(1, 2, 11), grant(2, 2, 12, 20)]);
         assert_eq!((out_of_order.overlaps, out_of_order.tokens_out_of_order), (0, 1));
         let concurrent = ExclusionVerdict::from_records(&[grant(1, 2, 0, 10), release(1, 2, 11), grant(2, 1, 9, 20)]);
-        assert_eq!(concurrent.tokens_out_of_order, 0, "nobody says which came first");
+        assert_eq!(concurrent.tokens_out_of_order, 0, "concurrent grants have no order");
     }
 }

@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(phases_at(&timeline, 150), ["waiting"]);
         assert_eq!(phases_at(&timeline, 300), ["granted"]);
         assert_eq!(phases_at(&timeline, 505), ["releasing"]);
-        assert_eq!(phases_at(&timeline, 1_100), Vec::<&str>::new(), "it was released, so nothing runs out");
+        assert_eq!(phases_at(&timeline, 1_100), Vec::<&str>::new(), "a released lock does not expire");
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl SharedResources {
 
     fn with_log<T>(&self, f: impl FnOnce(&mut ResourceLog) -> io::Result<T>) -> T {
         // Panic on I/O errors: like the history, an incomplete log is useless.
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)).expect("the resources can be reached")
+        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)).expect("the resources are reachable")
     }
 }
 

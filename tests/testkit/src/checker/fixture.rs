@@ -271,9 +271,9 @@ impl Fixture {
     /// Asserts that the invariant is violated and that the first message contains all `fragments`.
     pub(super) fn assert_violated(&self, invariant: Invariant, fragments: &[&str]) {
         let violations = self.violations(invariant);
-        let first = violations.first().unwrap_or_else(|| panic!("the breach of {invariant} was not found"));
+        let first = violations.first().unwrap_or_else(|| panic!("no violation of {invariant} found"));
         for fragment in fragments {
-            assert!(first.contains(fragment), "`{fragment}` is missing in: {first}");
+            assert!(first.contains(fragment), "`{fragment}` missing from: {first}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// The invariants in docs/correctness.md that the checker can verify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the display form says what each one is")]
+#[expect(missing_docs, reason = "`Display` describes each variant")]
 pub enum Invariant {
     C1,
     C2,

@@ -115,24 +115,24 @@ mod tests {
 
     #[test]
     fn binary_is_up_to_date_only_if_newer_than_its_sources() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("create a temp dir");
         let (program, source) = (dir.path().join("a b"), dir.path().join("a source.rs"));
-        let write = |path: &Path, text: &str| fs::write(path, text).expect("a file in a temporary folder");
+        let write = |path: &Path, text: &str| fs::write(path, text).expect("write a temp file");
         let set_mtime = |path: &Path, at: SystemTime| {
-            File::options().write(true).open(path).and_then(|file| file.set_modified(at)).expect("a time of a file");
+            File::options().write(true).open(path).and_then(|file| file.set_modified(at)).expect("set the mtime");
         };
         write(&program, "");
-        assert!(!is_up_to_date(&program), "nobody says what it was made from");
+        assert!(!is_up_to_date(&program), "there is no dependency file");
         write(&source, "");
         let escaped = |path: &Path| path.display().to_string().replace(' ', "\\ ");
         write(&dir.path().join("a b.d"), &format!("{}: {}\n", escaped(&program), escaped(&source)));
-        let built_at = fs::metadata(&program).and_then(|found| found.modified()).expect("the program");
+        let built_at = fs::metadata(&program).and_then(|found| found.modified()).expect("read the mtime");
         let later = built_at + Duration::from_secs(60);
         set_mtime(&program, later);
         assert!(is_up_to_date(&program));
         set_mtime(&source, later + Duration::from_secs(1));
         assert!(!is_up_to_date(&program));
-        fs::remove_file(&source).expect("the source");
+        fs::remove_file(&source).expect("remove the source");
         assert!(!is_up_to_date(&program));
     }
 }

@@ -108,7 +108,7 @@ impl Node {
     ///
     /// Panics if the cluster was started without disks.
     pub fn disk_mut(&mut self) -> &mut Disk {
-        self.disk.as_mut().expect("ClusterOptions.disks gives every node one")
+        self.disk.as_mut().expect("ClusterOptions.disks must be set")
     }
 
     /// Returns a client for the node's failpoints. The cluster must use the binary built with failpoints.
@@ -159,7 +159,7 @@ impl Node {
     /// Panics if the cluster was started without the Redis API.
     #[must_use]
     pub fn redis_address(&self) -> String {
-        format!("127.0.0.1:{}", self.redis_port.expect("ClusterOptions.redis opens the door"))
+        format!("127.0.0.1:{}", self.redis_port.expect("ClusterOptions.redis must be set"))
     }
 
     #[must_use]

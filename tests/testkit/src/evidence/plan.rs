@@ -209,7 +209,7 @@ mod tests {
         let tiers = long_tiers().unwrap();
         let slices = || tiers.iter().flat_map(|tier| &tier.slices);
         let names: BTreeSet<&str> = slices().map(|slice| slice.name.as_str()).collect();
-        assert_eq!(names.len(), slices().count(), "no two have one name");
+        assert_eq!(names.len(), slices().count(), "slice names are unique");
         let longest = tiers.iter().map(|tier| tier.slices.len()).max().unwrap();
         let seen: BTreeSet<&str> =
             (0..longest * tiers.len()).map(|number| slice_for_commit(&tiers, 1000 + number).name.as_str()).collect();

@@ -87,13 +87,13 @@ impl Journal {
 
 impl RecordSink for Journal {
     fn push(&self, record: Record) {
-        let body = serde_json::to_vec(&record).expect("a record is JSON");
+        let body = serde_json::to_vec(&record).expect("a record serializes");
         append(&mut self.0.lock(), FRAME_RECORD, record.worker, 0, Moment::now(), &body);
     }
 }
 
 fn append(file: &mut File, kind: u8, worker: u32, sequence: u64, timestamp: Moment, body: &[u8]) {
-    let length = u32::try_from(body.len()).expect("a frame is shorter than its bound");
+    let length = u32::try_from(body.len()).expect("the frame length fits in u32");
     let mut frame = Vec::with_capacity(4 + HEADER_BYTES + body.len());
     frame.extend_from_slice(&length.to_le_bytes());
     frame.push(kind);
@@ -101,7 +101,7 @@ fn append(file: &mut File, kind: u8, worker: u32, sequence: u64, timestamp: Mome
     frame.extend_from_slice(&sequence.to_le_bytes());
     frame.extend_from_slice(&timestamp.0.to_le_bytes());
     frame.extend_from_slice(body);
-    file.write_all(&frame).expect("the history can be written");
+    file.write_all(&frame).expect("the history is writable");
 }
 
 struct JournalFrame {

@@ -137,7 +137,7 @@ impl HoldClient {
         let call = async |channel| HoldServiceClient::new(channel).hold(request.clone()).await;
         let (sent, response) = self.call_with_retry(call).await;
         self.monitor.log(format_args!("{HOST_NAME}: {request:?} sent at {sent}: {response:?}"));
-        (sent, response.state.expect("every answer has a state"))
+        (sent, response.state.expect("every response has a state"))
     }
 
     async fn end_hold(&mut self, hold: &v1::HoldRequest) -> v1::EndHoldResponse {

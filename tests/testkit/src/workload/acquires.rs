@@ -210,7 +210,7 @@ mod tests {
         assert!(matches!(outcome_of(&[(1, Some((15, rejected())))]), (Some(Moment(15)), Response::Failed { .. })));
         assert_eq!(outcome_of(&[(1, Some((15, rejected()))), (2, None)]), (None, Response::Unknown));
         let rejected_later = outcome_of(&[(1, None), (2, Some((25, rejected())))]);
-        assert_eq!(rejected_later, (None, Response::Unknown), "the first one may have done it");
+        assert_eq!(rejected_later, (None, Response::Unknown), "the first send may have succeeded");
         assert_eq!(outcome_of(&[(1, None), (2, Some((25, held())))]), (Some(Moment(25)), Response::Held));
     }
 

@@ -43,10 +43,10 @@ impl FromStr for Hold {
             }
         };
         Ok(Self {
-            worker: text(&value, "worker").context("it has no worker")?,
+            worker: text(&value, "worker").context("missing worker")?,
             node_index: number("node")?,
-            lock: text(&value, "lock").context("it has no lock")?,
-            owner: text(&value, "owner").context("it has no owner")?,
+            lock: text(&value, "lock").context("missing lock")?,
+            owner: text(&value, "owner").context("missing owner")?,
             acquired_at: number("entered")?,
             holder,
             observed_at: number("seen")?,
@@ -93,23 +93,20 @@ pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()>
             else {
                 continue;
             };
-            ensure!(*owner == hold.owner, "the native API shows another holder: {hold:?}");
-            ensure!(*token > max_token, "token {token} is granted after {max_token}: {hold:?}");
-            ensure!(
-                metadata.split(' ').next() == Some(api),
-                "the grant does not say which door it came through: {hold:?}"
-            );
+            ensure!(*owner == hold.owner, "the native API reports another holder: {hold:?}");
+            ensure!(*token > max_token, "token {token} was granted after {max_token}: {hold:?}");
+            ensure!(metadata.split(' ').next() == Some(api), "the grant's metadata does not name its API: {hold:?}");
             max_token = *token;
             observed_count += 1;
         }
     }
     ensure!(
         observed_count * 2 > holds.len(),
-        "the native API has shown the holder of {observed_count} of {} holds only",
+        "the native API reported a holder for only {observed_count} of {} holds",
         holds.len()
     );
     let nodes_used: BTreeSet<u64> = holds.iter().map(|hold| hold.node_index).collect();
-    ensure!(nodes_used.len() == nodes, "holds came through nodes {nodes_used:?} of {nodes} only");
+    ensure!(nodes_used.len() == nodes, "holds used only nodes {nodes_used:?} of {nodes}");
     Ok(())
 }
 
@@ -150,6 +147,6 @@ mod tests {
         assert!(check_with_holder(Some(("p", "redis x"))).is_err());
         assert!(check_with_holder(Some(("o", "dapr-grpc"))).is_err());
         assert!(check_with_holder(None).is_err());
-        assert!(check_holds(&[hold(10, 20, 1)], 2, "redis").is_err(), "a node that nobody came through");
+        assert!(check_holds(&[hold(10, 20, 1)], 2, "redis").is_err(), "one node was never used");
     }
 }

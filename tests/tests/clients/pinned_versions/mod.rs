@@ -46,10 +46,7 @@ fn manifests_and_docs_match_pinned_versions() -> Result<()> {
     let package = read_repo_file("tests/clients/redlock/package.json")?;
     let npm = parse_table(&versions, "npm");
     for (name, version) in &npm {
-        ensure!(
-            package.contains(&format!("\"{name}\": \"{version}\"")),
-            "package.json has another {name} than {version}"
-        );
+        ensure!(package.contains(&format!("\"{name}\": \"{version}\"")), "package.json does not pin {name} {version}");
     }
     let modules = read_repo_file("tests/clients/redsync/go.mod")? + &read_repo_file("tests/clients/lock-redis/go.mod")?;
     let go = parse_table(&versions, "go");
@@ -65,7 +62,7 @@ fn manifests_and_docs_match_pinned_versions() -> Result<()> {
         let (_, version) = maven.iter().find(|pin| pin.0 == name).with_context(|| format!("{name} is not pinned"))?;
         ensure!(
             project.contains(&format!("<{property}>{version}</{property}>")),
-            "clients/java/pom.xml has another {property} than {version}"
+            "clients/java/pom.xml does not set {property} to {version}"
         );
     }
     let pages = read_repo_file("docs/redis.md")? + &read_repo_file("docs/dapr.md")?;
@@ -75,7 +72,7 @@ fn manifests_and_docs_match_pinned_versions() -> Result<()> {
         let version = version.trim_start_matches('v').trim_end_matches(".RELEASE");
         ensure!(
             pages.contains(&format!("{documented_name} {version}")),
-            "no page says that CI runs {documented_name} {version}"
+            "no page states that CI runs {documented_name} {version}"
         );
     }
     Ok(())

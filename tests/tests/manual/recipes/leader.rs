@@ -51,7 +51,7 @@ async fn exercise_failover(dev: &DevNode, replicas: &[Host], storage: &impl Fenc
     let second = wait_for_leader_write(dev, storage, first).await?;
     paused.signal(Signal::CONT)?;
     paused.wait_for_output("no longer the leader: ").await?;
-    ensure!(storage.last_token() == Some(second), "who was paused has written");
+    ensure!(storage.last_token() == Some(second), "the paused leader wrote");
     storage.write(second + 1)?;
     wait_for_leader_write(dev, storage, second).await
 }
@@ -116,7 +116,7 @@ impl StorageService {
         program.arg(tools::programs_dir().join("hold/storage.mjs"));
         let host = Host::start("storage", dir, dev, program)?;
         host.wait_for_output("\n").await?;
-        let address = host.output().lines().next().context("an address")?.to_owned();
+        let address = host.output().lines().next().context("no address")?.to_owned();
         Ok(Self { host, address })
     }
 }

@@ -38,7 +38,7 @@ async fn one_pod_migrates_and_others_skip_migration() -> Result<()> {
     let command = Recipe::read(MIGRATIONS_HEADING)?.next_block("sh")?;
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     let pipe = dir.path().join("pipe");
-    ensure!(Command::new("mkfifo").arg(&pipe).status()?.success(), "no pipe");
+    ensure!(Command::new("mkfifo").arg(&pipe).status()?.success(), "mkfifo failed");
     let pods = ["pod-1", "pod-2", "pod-3"].map(|name| start_pod(name, dir.path(), &dev, &command));
     let mut pods = pods.into_iter().collect::<Result<Vec<_>>>()?;
 
@@ -60,7 +60,7 @@ async fn one_pod_migrates_and_others_skip_migration() -> Result<()> {
 
     fs::write(dir.path().join("broken"), "")?;
     let mut broken = start_pod("pod-4", dir.path(), &dev, &command)?;
-    let code = broken.wait_for_exit().await?.code().context("an exit code")?;
-    ensure!(code == 3 && broken.output().is_empty(), "it ended with {code}: {}", broken.output());
+    let code = broken.wait_for_exit().await?.code().context("no exit code")?;
+    ensure!(code == 3 && broken.output().is_empty(), "exited with {code}: {}", broken.output());
     Ok(())
 }

@@ -55,7 +55,7 @@ async fn minimal_clients_queue_acquire_and_release() -> Result<()> {
             host.output().trim().strip_prefix("working under fencing token ").and_then(|token| token.parse().ok());
         ensure!(status.success() && token > Some(before), "{status}: {}", host.output());
     }
-    ensure!(dev.holder_token(LOCK).is_none(), "somebody has not released it");
+    ensure!(dev.holder_token(LOCK).is_none(), "the lock was not released");
     Ok(())
 }
 
@@ -66,7 +66,7 @@ fn documented_grpcurl_commands_succeed() -> Result<()> {
         return Ok(());
     }
     let blocks = page_code_blocks(PAGE)?;
-    let commands = blocks.iter().find(|block| block.text.starts_with("grpcurl")).context("there are commands")?;
+    let commands = blocks.iter().find(|block| block.text.starts_with("grpcurl")).context("no grpcurl block")?;
     let output = DevNode::start()?.run_shell(&commands.text)?;
     ensure!(output.contains("granted") && output.contains("\"owner\": \"me\""), "{output}");
     Ok(())

@@ -32,7 +32,7 @@ pub(crate) async fn three_nodes(deployment: &mut Deployment, runbook: &mut Runbo
         deployment.machine(id).wipe_data_dir()?;
     }
     let first = runbook.expect_command("leasehold serve --node-id 1")?;
-    let (node_args, peers) = first.split_once(" --peers ").context("all nodes are listed")?;
+    let (node_args, peers) = first.split_once(" --peers ").context("missing --peers")?;
     for id in 1..=3 {
         // Each node gets its own id and addresses, and the same `--peers`.
         let node_args =

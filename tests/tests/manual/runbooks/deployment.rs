@@ -140,7 +140,7 @@ impl Deployment {
     }
 
     fn path_env(&self, id: u64) -> Result<String> {
-        let build_dir = leasehold_binary()?.parent().context("the binary lies in a folder")?;
+        let build_dir = leasehold_binary()?.parent().context("no parent directory")?;
         let installed = self.machines[&id].root.join("usr/local/bin");
         Ok(format!("{}:{}:{}", installed.display(), build_dir.display(), std::env::var("PATH")?))
     }
@@ -156,7 +156,7 @@ impl Deployment {
         let unit = self.machines[&id].root.join("etc/systemd/system/leasehold.service");
         let unit = fs::read_to_string(unit).context("no unit is installed")?;
         let command =
-            unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).context("a unit starts something")?;
+            unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).context("no ExecStart in the unit")?;
         self.serve(id, command)
     }
 
@@ -172,9 +172,9 @@ impl Deployment {
                 self.machine(id).stop()?;
                 self.start_unit(id)?;
             }
-            ["systemctl", "status", "leasehold"] => ensure!(self.machines[&id].is_running(), "the node does not run"),
+            ["systemctl", "status", "leasehold"] => ensure!(self.machines[&id].is_running(), "the node is not running"),
             ["leasehold", "serve", ..] if !args.contains(&"--check") => self.serve(id, command)?,
-            ["systemctl", ..] => bail!("`{command}`: say in tests/tests/manual/runbooks/deployment.rs what it does"),
+            ["systemctl", ..] => bail!("`{command}`: add support in tests/tests/manual/runbooks/deployment.rs"),
             ["editor", "/etc/leasehold/leasehold.toml"] => self.edit_config(id, &[("node-id", &id.to_string())])?,
             _ => return self.run_in_shell(id, command).await,
         }
@@ -267,7 +267,7 @@ impl Deployment {
     pub(crate) async fn wait_until_healthy_except(&self, down: usize) -> Result<u64> {
         let endpoints = self.endpoints();
         let nodes = endpoints.len() + down;
-        let tolerated = endpoints.len().checked_sub(nodes / 2 + 1).context("there is a majority")?;
+        let tolerated = endpoints.len().checked_sub(nodes / 2 + 1).context("no majority")?;
         let tolerated = u32::try_from(tolerated)?;
         let check_health = || async {
             let mut leader = None;
@@ -305,7 +305,7 @@ impl Deployment {
     /// Acquires the canary lock, which must survive the following runbooks. Returns its fencing token.
     pub(crate) async fn acquire_canary(&mut self) -> Result<Token> {
         let granted = self.client().await?.raw([CANARY_LOCK]).ttl(CANARY_TTL).run(Wait::Try).await?;
-        let Acquisition::Acquired(acquired) = granted else { bail!("a free lock is not granted: {granted:?}") };
+        let Acquisition::Acquired(acquired) = granted else { bail!("a free lock was not granted: {granted:?}") };
         self.canary_token = Some(acquired.token);
         Ok(acquired.token)
     }
@@ -313,10 +313,10 @@ impl Deployment {
     /// Checks that the canary lock is still held and that new locks are granted.
     pub(crate) async fn ensure_serving(&self) -> Result<()> {
         let client = self.client().await?;
-        let token = self.canary_token.context("a lock is held")?;
-        ensure!(client.check_token(CANARY_LOCK, token).await?.current, "the lock with token {token} is lost");
+        let token = self.canary_token.context("no canary lock")?;
+        ensure!(client.check_token(CANARY_LOCK, token).await?.current, "the lock with token {token} was lost");
         let fresh = client.lock("fresh").acquire().await?;
-        ensure!(fresh.release().await?.released, "a lock was lost at once");
+        ensure!(fresh.release().await?.released, "a new lock was lost");
         Ok(())
     }
 

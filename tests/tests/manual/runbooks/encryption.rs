@@ -75,7 +75,7 @@ pub(crate) async fn convert_to_tls(deployment: &mut Deployment, runbook: &mut Ru
     }
     restart_with_plaintext_mode(deployment, "deny", "the last step").await?;
     let plaintext_status = StatusClient::fetch_with_dialer(&Dialer::tcp(), &deployment.endpoints()[0]).await;
-    ensure!(plaintext_status.is_none(), "a client without TLS is answered");
+    ensure!(plaintext_status.is_none(), "a client without TLS was served");
     runbook.ensure_all_run()
 }
 
@@ -109,6 +109,6 @@ pub(crate) async fn rotate_secret(deployment: &mut Deployment, runbook: &mut Run
         deployment.enable_client_tls()?;
     }
     let old_secret_status = StatusClient::fetch_with_dialer(&old_dialer, &deployment.endpoints()[0]).await;
-    ensure!(old_secret_status.is_none(), "a client with the old secret is answered");
+    ensure!(old_secret_status.is_none(), "a client with the old secret was served");
     Ok(())
 }

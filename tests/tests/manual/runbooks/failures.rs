@@ -95,7 +95,7 @@ pub(crate) async fn state_divergence(deployment: &mut Deployment, runbook: &mut 
     let dump = runbook.expect_command("leasehold debug log")?.replace("DIR", "/var/lib/leasehold");
     deployment.machine(2).stop()?;
     let dumped = deployment.run(2, &dump).await?;
-    ensure!(!dumped.trim().is_empty(), "there is nothing to report");
+    ensure!(!dumped.trim().is_empty(), "the dump is empty");
     deployment.machine(2).wipe_data_dir()?;
     deployment.run(2, START_COMMAND).await.map(drop)
 }
@@ -121,7 +121,7 @@ pub(crate) async fn rolled_back_node(deployment: &mut Deployment, runbook: &mut 
     deployment.run(1, START_COMMAND).await?;
     deployment.wait_until_ready(1).await?;
     let second = token(deployment.run_in_shell(1, acquire_command).await?)?;
-    ensure!(second > lost, "payroll is granted under {second} after {lost}");
+    ensure!(second > lost, "payroll got token {second} after {lost}");
 
     deployment.run(2, START_COMMAND).await?;
     let exit_status = || std::future::ready(deployment.machine(2).exit_status().ok().flatten());
@@ -137,7 +137,7 @@ pub(crate) async fn rolled_back_node(deployment: &mut Deployment, runbook: &mut 
     deployment.wait_until_ready(2).await?;
     let dump = runbook.expect_command("leasehold debug log")?;
     let dumped = deployment.run(2, &dump).await?;
-    ensure!(dumped.contains("payroll"), "the lost lock can be looked up: {dumped}");
+    ensure!(dumped.contains("payroll"), "the dump lacks the lost lock: {dumped}");
     Ok(())
 }
 
@@ -192,7 +192,7 @@ pub(crate) async fn different_clusters(deployment: &mut Deployment, runbook: &mu
         eventually(CLUSTER_TIMEOUT, "/readyz names the other clusters", output).await?;
     }
     let result = deployment.run_in_shell(1, "leasehold acquire nightly --try --timeout 1s").await;
-    ensure!(result.is_err(), "a lock is granted beside other clusters: {result:?}");
+    ensure!(result.is_err(), "the acquire should fail: {result:?}");
     deployment.run(1, &runbook.expect_command("leasehold ls")?).await?;
     let move_aside = [runbook.expect_command("systemctl stop")?, runbook.expect_command("mv /var/lib/leasehold")?];
     for id in [2, 3] {
@@ -215,7 +215,7 @@ pub(crate) async fn quorum_loss(deployment: &mut Deployment, runbook: &mut Runbo
     deployment.run(1, &status_command).await?;
     deployment.machine(2).kill()?;
     deployment.machine(3).kill()?;
-    ensure!(deployment.run(1, &status_command).await.is_err(), "node 2 is down");
+    ensure!(deployment.run(1, &status_command).await.is_err(), "node 2 should be down");
     let (deployment_ref, readyz_command) = (&*deployment, "curl -sS http://10.0.0.1:7402/readyz");
     let lists_unreachable = || async {
         let output = deployment_ref.run_in_shell(1, readyz_command).await.ok()?;
@@ -230,7 +230,7 @@ pub(crate) async fn quorum_loss(deployment: &mut Deployment, runbook: &mut Runbo
 
 /// Restores the cluster after two of three nodes are permanently lost, with no existing backup.
 pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    let before = deployment.canary_token().context("a lock is held")?;
+    let before = deployment.canary_token().context("no canary lock")?;
     deployment.machine(2).kill()?;
     deployment.machine(3).kill()?;
     deployment.machine(1).stop()?;
@@ -253,6 +253,6 @@ pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut R
     deployment.run(1, "systemctl restart leasehold").await?;
     deployment.wait_until_healthy().await?;
     let next = deployment.acquire_canary().await?;
-    ensure!(next > before, "the fencing tokens went back from {before} to {next}");
+    ensure!(next > before, "the fencing token regressed from {before} to {next}");
     Ok(())
 }

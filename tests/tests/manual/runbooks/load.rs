@@ -55,7 +55,7 @@ impl BackgroundLoad {
     }
 
     /// Stops the load. Returns an error if any call failed or any lock was lost.
-    #[expect(clippy::print_stderr, reason = "the longest wait belongs to the output of the test")]
+    #[expect(clippy::print_stderr, reason = "prints the longest wait")]
     pub(crate) async fn finish(mut self, phase: &str) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let mut total = CallStats::default();
@@ -82,7 +82,7 @@ async fn run_worker(client: Client, name: String, stop: Arc<AtomicBool>) -> Resu
         let started_at = Moment::now();
         let guard = client.lock(&name).own_lease().ttl(TTL).acquire().await?;
         let acquired_at = Moment::now();
-        ensure!(guard.release().await?.released, "{name} was lost at once");
+        ensure!(guard.release().await?.released, "{name} was lost early");
         stats.calls += 2;
         stats.max_latency = stats.max_latency.max(acquired_at.since(started_at)).max(acquired_at.elapsed());
         tokio::time::sleep(CYCLE_PAUSE).await;

@@ -76,25 +76,25 @@ impl Machine {
 
     /// Starts the node with its previous command.
     pub(crate) fn start(&mut self) -> Result<()> {
-        ensure!(self.node.is_none(), "the node runs already");
+        ensure!(self.node.is_none(), "the node is already running");
         let journal = OpenOptions::new().create(true).append(true).open(self.journal_path())?;
-        let command = self.command.as_mut().context("it was never started")?;
+        let command = self.command.as_mut().context("node never started")?;
         self.node = Some(command.stdout(journal.try_clone()?).stderr(journal).spawn()?);
         Ok(())
     }
 
     /// Sends SIGTERM and waits for a clean exit.
     pub(crate) fn stop(&mut self) -> Result<()> {
-        let node = self.node.as_ref().context("the node does not run")?;
+        let node = self.node.as_ref().context("the node is not running")?;
         let pid = i32::try_from(node.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
         kill_process(pid, Signal::TERM)?;
         let signaled_at = Moment::now();
         loop {
             if let Some(status) = self.exit_status()? {
-                ensure!(status.success(), "a node that was told to stop ended with {status}\n{}", self.journal_tail());
+                ensure!(status.success(), "graceful shutdown exited with {status}\n{}", self.journal_tail());
                 return Ok(());
             }
-            ensure!(signaled_at.elapsed() < STOP_TIMEOUT, "the node has not stopped in time\n{}", self.journal_tail());
+            ensure!(signaled_at.elapsed() < STOP_TIMEOUT, "the node did not stop in time\n{}", self.journal_tail());
             std::thread::sleep(POLL_INTERVAL);
         }
     }
@@ -110,7 +110,7 @@ impl Machine {
 
     /// Returns the node's exit status, or `None` if it is still running.
     pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
-        let status = self.node.as_mut().context("the node does not run")?.try_wait()?;
+        let status = self.node.as_mut().context("the node is not running")?.try_wait()?;
         if status.is_some() {
             self.node = None;
         }
@@ -119,8 +119,8 @@ impl Machine {
 
     /// Deletes the data directory. The node must not be running.
     pub(crate) fn wipe_data_dir(&self) -> Result<()> {
-        ensure!(self.node.is_none(), "the node runs");
-        fs::remove_dir_all(self.data_dir()).context("its data")
+        ensure!(self.node.is_none(), "the node is running");
+        fs::remove_dir_all(self.data_dir()).context("cannot remove the data directory")
     }
 
     pub(crate) fn journal_tail(&self) -> String {

@@ -39,7 +39,7 @@ pub(crate) async fn upgrade(deployment: &mut Deployment, runbook: &mut Runbook) 
     let load = deployment.start_load().await?;
     let leader = deployment.wait_until_healthy().await?;
     deployment.run(leader, &stop).await?;
-    ensure!(deployment.wait_until_healthy_except(1).await? != leader, "it has stopped");
+    ensure!(deployment.wait_until_healthy_except(1).await? != leader, "the leader should change");
     deployment.run(leader, "systemctl start leasehold").await?;
     deployment.wait_until_healthy().await?;
     load.finish("a stop of the leader").await
@@ -54,7 +54,7 @@ pub(crate) async fn change_membership(deployment: &mut Deployment, runbook: &mut
     deployment.set_peers(&[1, 2, 3], &[1, 2, 3])?;
     let exit_status = || std::future::ready(deployment.machine(4).exit_status().ok().flatten());
     let status = eventually(CLUSTER_TIMEOUT, "the removed node stops", exit_status).await?;
-    ensure!(status.code() == Some(EXIT_REMOVED), "it ended with {status}:\n{}", deployment.machine(4).journal_tail());
+    ensure!(status.code() == Some(EXIT_REMOVED), "exited with {status}:\n{}", deployment.machine(4).journal_tail());
     deployment.wait_until_healthy().await?;
     // First move one node, which the others must discover. Then move all nodes.
     for moving in [&[3][..], &[1, 2, 3]] {

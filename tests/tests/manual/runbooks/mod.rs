@@ -56,7 +56,7 @@ async fn run_and_check(deployment: &mut Deployment, runbook: &mut Runbook) -> Re
 }
 
 /// Runs the runbooks in order on one cluster.
-#[expect(clippy::print_stderr, reason = "which runbooks were followed belongs to the output of the test")]
+#[expect(clippy::print_stderr, reason = "prints which runbooks were run")]
 async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<Item = Runbook>) -> Result<()> {
     let mut problems = Vec::new();
     for mut runbook in
@@ -84,7 +84,7 @@ fn read_runbooks(page: &'static str) -> Result<Vec<Runbook>> {
 /// Returns the runbook that bootstraps a three-node cluster.
 fn bootstrap_runbook() -> Result<Runbook> {
     let found = read_runbooks(RUN_PAGE)?.into_iter().find(|runbook| runbook.heading == "Three nodes");
-    found.context("a cluster can be formed")
+    found.context("no bootstrap runbook")
 }
 
 /// Bootstraps a three-node cluster as documented.
@@ -125,6 +125,6 @@ async fn tls_and_secret_rotation_runbooks_succeed() -> Result<()> {
         }
         .context(location)?;
     }
-    ensure!(deployment.is_encrypted(), "{SECURITY_PAGE} has no runbooks any more");
+    ensure!(deployment.is_encrypted(), "{SECURITY_PAGE} no longer has runbooks");
     deployment.ensure_serving().await
 }

@@ -76,7 +76,7 @@ impl Runbook {
         let next = self.commands.pop_front();
         let PageCommand { text, line } =
             next.with_context(|| format!("{page}:{line}: {heading:?} has no `{prefix} …` any more: follow it anew"))?;
-        ensure!(text.starts_with(prefix), "{page}:{line}: not `{prefix} …` but `{text}`: follow the page anew");
+        ensure!(text.starts_with(prefix), "{page}:{line}: expected `{prefix} …`, got `{text}`: update the test");
         Ok(text)
     }
 
@@ -93,7 +93,7 @@ impl Runbook {
     pub(crate) fn ensure_all_run(&self) -> Result<()> {
         let Some(PageCommand { text, line }) = self.commands.front() else { return Ok(()) };
         let Self { page, heading, .. } = self;
-        bail!("{page}:{line}: no test runs `{text}`: let the function that follows {heading:?} run it")
+        bail!("{page}:{line}: no test runs `{text}`: add it to the test for {heading:?}")
     }
 
     fn add_command(&mut self, line: usize, text: &str) {
@@ -143,8 +143,10 @@ fn commands_are_extracted_from_blocks_and_inline_code() {
     let page = "# Page\n## One\nRun `leasehold get a`, not `a b`, as `date` and `leasehold` say.\n```sh\na \\\n  b\nc\n```\n\
                 ```yaml\nd\n```\n### Two\n| `curl x` | `leasehold lock` | `iostat -x 1` |\n";
     let commands = |heading: &str| {
-        let mut found =
-            parse_runbooks(RUN_PAGE, page).into_iter().find(|runbook| runbook.heading == heading).expect("it is there");
+        let mut found = parse_runbooks(RUN_PAGE, page)
+            .into_iter()
+            .find(|runbook| runbook.heading == heading)
+            .expect("the runbook exists");
         std::iter::from_fn(|| found.next_command()).collect::<Vec<_>>()
     };
     assert_eq!(commands("One"), ["leasehold get a", "date", "a   b", "c"]);
@@ -155,9 +157,9 @@ fn commands_are_extracted_from_blocks_and_inline_code() {
 fn leftover_or_changed_command_is_reported() {
     let mut runbook = parse_runbooks(RUN_PAGE, "# A\n`leasehold get a`, `leasehold ls b`\n").remove(0);
     assert!(runbook.expect_command("leasehold get").is_ok());
-    let leftover = runbook.ensure_all_run().expect_err("one is left").to_string();
+    let leftover = runbook.ensure_all_run().expect_err("one command is left").to_string();
     assert!(leftover.contains("run.md:2: no test runs `leasehold ls b`"), "{leftover}");
-    let changed = runbook.expect_command("leasehold get").expect_err("it is another one").to_string();
+    let changed = runbook.expect_command("leasehold get").expect_err("the command differs").to_string();
     assert!(changed.contains("not `leasehold get …` but `leasehold ls b`"), "{changed}");
-    assert!(runbook.expect_command("leasehold get").is_err(), "there are no more");
+    assert!(runbook.expect_command("leasehold get").is_err(), "no commands are left");
 }

@@ -1,5 +1,5 @@
 //! Scripted fake nodes. The test receives each operation and chooses the response.
-#![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod status;
 
@@ -189,7 +189,7 @@ impl FakeCluster {
                 more.await;
             }
         };
-        timeout(TEST_TIMEOUT, found).await.expect("a watch in time")
+        timeout(TEST_TIMEOUT, found).await.expect("no watch in time")
     }
 
     /// Ends a grant without sending an event. Subsequent reads no longer include it.
@@ -199,7 +199,7 @@ impl FakeCluster {
 
     /// Returns the next operation that a node received. Pings get an automatic reply and are skipped.
     pub(crate) async fn next_call(&mut self) -> ReceivedCall {
-        timeout(TEST_TIMEOUT, self.calls.recv()).await.expect("an operation in time").expect("the nodes live")
+        timeout(TEST_TIMEOUT, self.calls.recv()).await.expect("no operation in time").expect("the nodes stopped")
     }
 
     /// Returns the next operation that is not a renewal. Preceding renewals get a successful reply.
@@ -219,7 +219,7 @@ impl FakeCluster {
         let call = self.next_non_renewal().await;
         match matcher(&call.operation) {
             Some(found) => (found, call),
-            None => panic!("something else was expected: {:?}", call.operation),
+            None => panic!("unexpected operation: {:?}", call.operation),
         }
     }
 
@@ -227,7 +227,7 @@ impl FakeCluster {
         let call = self.next_non_renewal().await;
         match &call.operation {
             Operation::Acquire(acquire) => (acquire.clone(), call),
-            other => panic!("an acquire was expected: {other:?}"),
+            other => panic!("expected an acquire: {other:?}"),
         }
     }
 
@@ -235,7 +235,7 @@ impl FakeCluster {
         let call = self.next_non_renewal().await;
         match &call.operation {
             Operation::Cancel(cancel) => (*cancel, call),
-            other => panic!("a cancel was expected: {other:?}"),
+            other => panic!("expected a cancel: {other:?}"),
         }
     }
 
@@ -243,7 +243,7 @@ impl FakeCluster {
         let call = self.next_non_renewal().await;
         match &call.operation {
             Operation::Release(release) => (release.clone(), call),
-            other => panic!("a release was expected: {other:?}"),
+            other => panic!("expected a release: {other:?}"),
         }
     }
 
@@ -259,7 +259,7 @@ impl FakeCluster {
         let call = self.next_call().await;
         match &call.operation {
             Operation::Renew(renew) => (renew.clone(), call),
-            other => panic!("a renewal was expected: {other:?}"),
+            other => panic!("expected a renewal: {other:?}"),
         }
     }
 }

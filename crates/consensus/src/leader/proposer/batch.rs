@@ -168,7 +168,7 @@ mod tests {
             queue.reject_overdue(LogTime(now_ms));
             (1..receivers.len()).filter(|at| receivers[*at].try_recv() == Ok(ProposalResult::Busy)).collect::<Vec<_>>()
         };
-        assert_eq!(rejected(4_000), [0; 0], "there is still time");
+        assert_eq!(rejected(4_000), [0; 0], "no deadline has passed");
         assert_eq!(rejected(4_600), [5, 7], "the head of the queue and a later deadline stay");
     }
 

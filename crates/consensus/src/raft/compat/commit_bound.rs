@@ -70,11 +70,7 @@ mod tests {
         assert_eq!(clamped_commit(bound, 2, Some(id(2, 5)), None), None, "beyond the log");
         assert_eq!(clamped_commit(bound, 2, Some(id(3, 4)), None), None, "another entry at that index");
         assert_eq!(clamped_commit(bound, 2, Some(id(5, 12)), Some(id(5, 13))), None);
-        assert_eq!(
-            clamped_commit(bound, 2, Some(id(5, 13)), Some(id(5, 14))),
-            None,
-            "after a message that did not fit"
-        );
+        assert_eq!(clamped_commit(bound, 2, Some(id(5, 13)), Some(id(5, 14))), None, "after a mismatched message");
         assert_eq!(clamped_commit(bound, 6, Some(id(2, 4)), Some(id(5, 5))), None, "from a former leader");
     }
 

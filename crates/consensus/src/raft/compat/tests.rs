@@ -74,10 +74,10 @@ async fn peer_shutdown_mid_stream_returns_error() {
     let LinkFixture { node, mut link, _dirs, .. } = node_and_link().await;
     let requests = stream::once(ready(append_request())).chain(stream::pending());
     let mut responses = link.stream_append(Box::pin(requests), rpc_option()).await.unwrap();
-    let first = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("an answer");
+    let first = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
     assert!(matches!(first, Some(Ok(Ok(_)))), "{first:?}");
     node.shutdown().await;
-    let end = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("an end");
+    let end = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("the stream should end");
     assert!(matches!(end, Some(Err(RPCError::Unreachable(_)))), "{end:?}");
 }
 
@@ -85,9 +85,9 @@ async fn peer_shutdown_mid_stream_returns_error() {
 async fn fully_acknowledged_stream_ends_without_error() {
     let LinkFixture { node, mut link, _dirs, .. } = node_and_link().await;
     let mut responses = link.stream_append(stream::once(ready(append_request())), rpc_option()).await.unwrap();
-    let first = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("an answer");
+    let first = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
     assert!(matches!(first, Some(Ok(Ok(_)))), "{first:?}");
-    let end = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("an end");
+    let end = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("the stream should end");
     assert!(end.is_none(), "{end:?}");
     drop(responses);
     node.shutdown().await;
@@ -102,10 +102,10 @@ async fn dropping_response_stream_drops_request_stream() {
         request
     });
     let mut responses = link.stream_append(Box::pin(requests), rpc_option()).await.unwrap();
-    tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("an answer");
-    assert_eq!(released.try_recv(), Err(TryRecvError::Empty), "they are still to be made");
+    tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
+    assert_eq!(released.try_recv(), Err(TryRecvError::Empty), "the requests are still open");
     drop(responses);
-    tokio::time::timeout(TEST_TIMEOUT, released).await.expect("the connection lets go of them").unwrap_err();
+    tokio::time::timeout(TEST_TIMEOUT, released).await.expect("the requests should be dropped").unwrap_err();
     node.shutdown().await;
 }
 
@@ -123,7 +123,7 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
     let mut abandoned_count = 0;
     for round in 1..=20 {
         let mut responses = link.stream_append(heartbeat(round, None), rpc_option()).await.unwrap();
-        let response = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("an answer");
+        let response = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
         assert!(matches!(response, Some(Ok(Ok(_)))), "{response:?}");
         assert!(responses.next().await.is_none());
         drop(responses);
@@ -132,9 +132,9 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
         let mut abandoned = link.stream_append(heartbeat(round, missing), rpc_option());
         abandoned_count += u32::from(futures_util::poll!(&mut abandoned).is_pending());
     }
-    assert!(abandoned_count > 0, "all were answered at once");
+    assert!(abandoned_count > 0, "no heartbeat was abandoned");
     let mut responses = link.stream_append(heartbeat(21, missing), rpc_option()).await.unwrap();
-    let response = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("an answer");
+    let response = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
     assert!(matches!(response, Some(Ok(Err(_)))), "{response:?}");
     drop(responses);
     node.shutdown().await;

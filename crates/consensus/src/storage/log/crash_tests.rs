@@ -221,7 +221,7 @@ impl CrashRun {
             Err(error) => {
                 let may_reject = matches!(crash, Crash::Truncation | Crash::BitFlip);
                 assert!(may_reject, "life {seed}, {crash:?} {context}: refused: {error}");
-                assert!(error.to_string().contains(&copy.path().display().to_string()), "not by name: {error}");
+                assert!(error.to_string().contains(&copy.path().display().to_string()), "path missing: {error}");
             }
         }
     }
@@ -286,7 +286,7 @@ impl CrashRun {
 async fn check(expected: &ExpectedLog, log: &mut LogStore, context: &str) {
     let vote = log.read_vote().await.unwrap();
     assert!(vote >= expected.vote, "{context}: vote {vote:?} after {:?}", expected.vote);
-    assert!(vote.is_none_or(|vote| expected.votes.contains(&vote)), "{context}: {vote:?} was never given");
+    assert!(vote.is_none_or(|vote| expected.votes.contains(&vote)), "{context}: {vote:?} was never saved");
     let first = log.purged().map_or(0, |id| id.index + 1);
     assert!(first <= expected.purged.map_or(0, |index| index + 1), "{context}: purged up to {first}");
     // Corruption within a record may only be detected when the record is read.

@@ -124,7 +124,7 @@ impl Record {
             }
         }
         let (prefix, body) = out[start..].split_at_mut(PREFIX_BYTES);
-        let length = u32::try_from(body.len()).expect("an entry is much shorter").to_le_bytes();
+        let length = u32::try_from(body.len()).expect("an entry is under 4 GiB").to_le_bytes();
         let checksum = checksum(prev_checksum, length, body);
         prefix[..4].copy_from_slice(&length);
         prefix[4..].copy_from_slice(&checksum.to_le_bytes());

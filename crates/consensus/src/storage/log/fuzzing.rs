@@ -25,7 +25,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Encodes a record without its length and checksum.
 fn encode_body(record: &Record) -> Vec<u8> {
     let mut bytes = Vec::new();
-    record.encode(0, &mut bytes).expect("it is short enough");
+    record.encode(0, &mut bytes).expect("the record fits");
     bytes.split_off(PREFIX_BYTES)
 }
 
@@ -109,11 +109,11 @@ fn runtime() -> &'static Runtime {
 pub(crate) fn run_files(data: &[u8]) -> bool {
     let Some((mode, bytes)) = data.split_first() else { return false };
     let content = if mode % 2 == 1 { with_checksums(bytes) } else { bytes.to_vec() };
-    let dir = TempDir::new().expect("a temporary folder");
+    let dir = TempDir::new().expect("create temp dir");
     let wal = dir.path().join("wal");
-    fs::create_dir_all(&wal).expect("a folder in it");
-    files::write_record(&dir.path().join(FORMAT_FILE), FORMAT_MAGIC, FORMAT_VERSION, &[]).expect("a file in it");
-    fs::write(wal.join(FIRST_FILE), content).expect("a file in it");
+    fs::create_dir_all(&wal).expect("create WAL dir");
+    files::write_record(&dir.path().join(FORMAT_FILE), FORMAT_MAGIC, FORMAT_VERSION, &[]).expect("write file");
+    fs::write(wal.join(FIRST_FILE), content).expect("write file");
     let _in_runtime = runtime().enter();
     let Ok(log) = LogStore::open(dir.path(), &Storage::files()) else { return false };
     let (purged, last) = (log.purged().map(|id| id.index), log.last().map(|id| id.index));
@@ -137,18 +137,18 @@ fn with_checksums(mut bytes: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn file_seeds() -> Vec<Vec<u8>> {
-    let dir = TempDir::new().expect("a temporary folder");
+    let dir = TempDir::new().expect("create temp dir");
     let content = runtime().block_on(async {
-        let mut log = LogStore::open(dir.path(), &Storage::files()).expect("a new log");
+        let mut log = LogStore::open(dir.path(), &Storage::files()).expect("open log");
         let leader_id = LeaderId { term: Term(3), node_id: RaftId(1) };
-        log.save_vote(&Vote { leader_id, committed: true }).await.expect("a vote in it");
+        log.save_vote(&Vote { leader_id, committed: true }).await.expect("save vote");
         let (done, flushed) = TypeConfig::oneshot();
-        log.append(sample_entries(), IOFlushed::signal(done)).await.expect("entries in it");
-        flushed.await.expect("an answer").expect("entries on disk");
-        log.truncate_after(Some(LogId { leader_id, index: 3 })).await.expect("it is cut back");
-        log.save_committed(Some(LogId { leader_id, index: 2 })).await.expect("a commit in it");
-        log.purge_through(LogId { leader_id, index: 1 }).await.expect("it is purged");
-        fs::read(only_file(&dir.path().join("wal"))).expect("its file")
+        log.append(sample_entries(), IOFlushed::signal(done)).await.expect("append entries");
+        flushed.await.expect("await flush").expect("flush entries");
+        log.truncate_after(Some(LogId { leader_id, index: 3 })).await.expect("truncate log");
+        log.save_committed(Some(LogId { leader_id, index: 2 })).await.expect("save commit");
+        log.purge_through(LogId { leader_id, index: 1 }).await.expect("purge log");
+        fs::read(only_file(&dir.path().join("wal"))).expect("read segment")
     });
     let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
     let content = &content[..end];
@@ -162,7 +162,7 @@ fn strip_checksums(content: &[u8]) -> Vec<u8> {
     let (mut records, mut rest) = (Vec::new(), &content[BLOCK_BYTES..]);
     while let Ok(Some((_, length, next))) = Record::decode(rest, checksum) {
         let body = &rest[PREFIX_BYTES..length];
-        records.extend_from_slice(&u16::try_from(body.len()).expect("records of seeds are short").to_le_bytes());
+        records.extend_from_slice(&u16::try_from(body.len()).expect("seed records are short").to_le_bytes());
         records.extend_from_slice(body);
         (rest, checksum) = (&rest[length..], next);
     }
@@ -170,10 +170,10 @@ fn strip_checksums(content: &[u8]) -> Vec<u8> {
 }
 
 fn only_file(wal: &Path) -> PathBuf {
-    let paths = fs::read_dir(wal).expect("the folder of the log").map(|entry| entry.expect("its entry").path());
+    let paths = fs::read_dir(wal).expect("read WAL dir").map(|entry| entry.expect("read dir entry").path());
     let mut files: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|kind| kind == "wal")).collect();
     assert_eq!(files.len(), 1);
     let file = files.remove(0);
-    assert!(file.ends_with(FIRST_FILE), "{} is not the name of a first file", file.display());
+    assert!(file.ends_with(FIRST_FILE), "{} is not the first segment", file.display());
     file
 }

@@ -98,7 +98,7 @@ enum PayloadKind {
 
 impl StoredPayload {
     pub(super) fn write_to(&self, out: &mut Vec<u8>) {
-        let length = u32::try_from(self.bytes.len()).expect("an entry is much shorter");
+        let length = u32::try_from(self.bytes.len()).expect("an entry is under 4 GiB");
         out.push(self.kind as u8);
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&self.bytes);

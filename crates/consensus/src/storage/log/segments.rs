@@ -157,7 +157,7 @@ impl LogContents {
     /// Applies the next record. `end` is the write position after the record, and `written` is the position that the
     /// writer has reached.
     pub(super) fn apply_record(&mut self, record: Record, length: usize, checksum: u32, end: u64, written: u64) {
-        let segment = self.segments.back_mut().expect("records lie in a file");
+        let segment = self.segments.back_mut().expect("a record has a segment");
         let location =
             RecordLocation { segment: segment.number, offset: self.offset, length, prev_checksum: self.checksum };
         (self.offset, self.checksum) = (self.offset + length as u64, checksum);
@@ -241,10 +241,10 @@ impl SegmentedWal {
             self.start_segment();
         }
         if self.pending.is_empty() {
-            let segment = self.content.segments.back().expect("there is a file to write to").number;
+            let segment = self.content.segments.back().expect("a segment is open").number;
             self.pending.push(SegmentWrite { segment, starts_segment: false, bytes: Vec::new() });
         }
-        let bytes = &mut self.pending.last_mut().expect("it was put there just now").bytes;
+        let bytes = &mut self.pending.last_mut().expect("it was just pushed").bytes;
         let before = bytes.len();
         let checksum = record.encode(self.content.checksum, bytes)?;
         let length = bytes.len() - before;

@@ -133,7 +133,7 @@ async fn append_is_acknowledged_only_after_sync() {
     let mut later = pin!(later);
     sync.report(Ok(()));
     flushed.await.unwrap().unwrap();
-    assert!(later.as_mut().poll(&mut context).is_pending(), "acknowledged by a sync that began before it");
+    assert!(later.as_mut().poll(&mut context).is_pending(), "acknowledged by an earlier sync");
 }
 
 #[tokio::test]
@@ -144,7 +144,7 @@ async fn save_vote_completes_only_after_sync() {
     {
         let mut saving = pin!(log.save_vote(&granted));
         let mut context = Context::from_waker(Waker::noop());
-        assert!(saving.as_mut().poll(&mut context).is_pending(), "given before it was synced");
+        assert!(saving.as_mut().poll(&mut context).is_pending(), "vote returned before its sync");
         take_pending_sync(&pending_syncs).report(Ok(()));
         assert!(matches!(saving.as_mut().poll(&mut context), Poll::Ready(Ok(()))));
     }
@@ -162,7 +162,7 @@ async fn failed_fsync_fails_all_later_appends() {
     for index in 1..3 {
         let (done, flushed) = TypeConfig::oneshot();
         log.append([entry(index)], IOFlushed::signal(done)).await.unwrap();
-        assert!(pending_syncs.lock().is_empty(), "it is not tried again");
+        assert!(pending_syncs.lock().is_empty(), "the sync is not retried");
         let error = flushed.await.unwrap().unwrap_err().to_string();
         assert!(error.contains("a sector is gone"), "{error}");
     }

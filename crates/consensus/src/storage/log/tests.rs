@@ -70,7 +70,7 @@ async fn partly_created_log_directory_is_reinitialized() {
     fs::remove_file(dir.path().join("format")).unwrap();
     assert!(open(dir.path()).is_err());
     fs::remove_dir_all(dir.path().join("wal")).unwrap();
-    assert!(open(dir.path()).is_err(), "its mark tells of a log");
+    assert!(open(dir.path()).is_err(), "the marker shows a log existed");
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn flipped_byte_never_silently_loses_acknowledged_entries() {
             }
             Ok(mut log) => {
                 let entries = log.try_get_log_entries(0..200).await.unwrap();
-                assert_eq!(entries, (0..100).map(entry).collect::<Vec<_>>(), "byte {at} was flipped unnoticed");
+                assert_eq!(entries, (0..100).map(entry).collect::<Vec<_>>(), "flipped byte {at} went undetected");
             }
         }
         // Opening may have modified the file, so restore it for the next iteration.
@@ -241,7 +241,7 @@ async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), cleaned_up).await.expect("files that are too many go");
+        tokio::time::timeout(Duration::from_secs(60), cleaned_up).await.expect("excess files are removed");
         if round % 5 == 4 {
             drop(log);
             log = LogStore::open(dir.path(), &storage).unwrap();
@@ -260,7 +260,7 @@ fn append_fails_when_unwritten_bytes_exceed_limit() {
     // Without a sync, nothing is written.
     let mut append = |index| log.append(&mut std::iter::once(to_stored(entry(index))));
     (0..4).for_each(|index| append(index).unwrap());
-    let error = (4..10).find_map(|index| append(index).err()).expect("there is a bound");
+    let error = (4..10).find_map(|index| append(index).err()).expect("should hit the limit");
     assert!(error.to_string().contains("the disk cannot keep up"), "{error}");
 }
 

@@ -76,7 +76,7 @@ impl WalWriter {
     }
 
     pub(super) fn write(&self, job: WriteJob) -> io::Result<()> {
-        let jobs = self.jobs.as_ref().expect("it is there until this is dropped");
+        let jobs = self.jobs.as_ref().expect("set until drop");
         jobs.send(job).map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
@@ -167,7 +167,7 @@ impl SegmentFiles {
         if part.starts_segment {
             self.open_segment(part.segment)?;
         }
-        let mut open = self.open.take().filter(|open| open.number == part.segment).expect("a file is begun first");
+        let mut open = self.open.take().filter(|open| open.number == part.segment).expect("the segment is open");
         let start = open.end - open.tail.len() as u64;
         debug_assert!(start.is_multiple_of(BLOCK_BYTES as u64), "a write starts at a block boundary");
         let end = open.end + part.bytes.len() as u64;

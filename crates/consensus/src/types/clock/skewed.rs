@@ -144,7 +144,7 @@ mod tests {
         let hour = Duration::from_secs(3_600);
         let start = SystemTimeSource.monotonic();
         while SystemTimeSource.unix().saturating_sub(time.unix()) < hour - Duration::from_secs(1) {
-            assert!(SystemTimeSource.monotonic() - start < Duration::from_secs(10), "it does not follow");
+            assert!(SystemTimeSource.monotonic() - start < Duration::from_secs(10), "skew not applied");
             std::thread::yield_now();
         }
     }

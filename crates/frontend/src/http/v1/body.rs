@@ -78,6 +78,6 @@ mod tests {
             let error = parse(body).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
-        assert!(parse("[".repeat(100_000).as_bytes()).is_err(), "deep nesting ends early");
+        assert!(parse("[".repeat(100_000).as_bytes()).is_err(), "deep nesting is rejected");
     }
 }

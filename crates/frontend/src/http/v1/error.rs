@@ -184,7 +184,7 @@ mod tests {
             HttpError::BodyTimeout,
         ];
         for reason in errors.iter().map(HttpError::reason).chain(["FOREIGN_PAGE", "ONLY_TLS"]) {
-            assert!(page.contains(&format!("`{reason}`")), "docs/reference/errors.md says nothing of {reason}");
+            assert!(page.contains(&format!("`{reason}`")), "docs/reference/errors.md is missing {reason}");
         }
     }
 

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     fn fields(json: &str) -> JsonFields {
-        let Value::Object(object) = serde_json::from_str(json).unwrap() else { panic!("no object: {json}") };
+        let Value::Object(object) = serde_json::from_str(json).unwrap() else { panic!("not an object: {json}") };
         JsonFields::new(String::new(), object)
     }
 

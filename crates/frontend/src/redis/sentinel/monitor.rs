@@ -190,12 +190,12 @@ mod tests {
         assert_eq!(
             poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]),
             [1],
-            "nothing is known of node 2"
+            "node 2's state is unknown"
         );
         assert_eq!(poll([serving(1), serving(2), serving(3)]), [1, 2, 3]);
         assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]), [1, 2]);
         assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]), [1]);
-        assert_eq!(poll([leaderless(1), leaderless(2), RedisNodeState::Closed]), [1], "between two leaders");
+        assert_eq!(poll([leaderless(1), leaderless(2), RedisNodeState::Closed]), [1], "during an election");
         assert_eq!(poll([serving(1), serving(2), RedisNodeState::Closed]), [1, 2]);
     }
 }

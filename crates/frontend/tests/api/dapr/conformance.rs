@@ -31,9 +31,9 @@ async fn conformance_cases_pass_over_grpc_and_http() {
         assert_eq!(app.unlock(&k1, "owner-2").await, BELONGS_TO_OTHERS);
         assert_eq!(app.unlock(&k1, "owner-1").await, SUCCESS);
         assert_eq!(app.unlock(&k1, "owner-1").await, DOES_NOT_EXIST);
-        assert!(app.try_lock(&k1, "owner-2", 15).await, "a released name is anybody's");
+        assert!(app.try_lock(&k1, "owner-2", 15).await, "a released lock is free");
         lock_when_free(&app, &k2, "owner-1").await;
-        assert_eq!(app.unlock(&k2, "owner-2").await, BELONGS_TO_OTHERS, "it expired, and is another's now");
+        assert_eq!(app.unlock(&k2, "owner-2").await, BELONGS_TO_OTHERS, "it expired and has a new owner");
     }
 }
 
@@ -56,7 +56,7 @@ async fn both_transports_and_native_api_share_locks() {
 
     let taken = server.acquire_now(acquire("lock||default||n", None)).await;
     assert!(!grpc.try_lock("n", "a", 60).await, "held through the native API");
-    assert_eq!(grpc.unlock("n", "tester").await, SUCCESS, "the owner is the authority here");
+    assert_eq!(grpc.unlock("n", "tester").await, SUCCESS, "the owner name is sufficient");
     assert!(server.get("lock||default||n").await.holders.is_empty(), "token {} was released", taken.token);
 }
 

@@ -35,7 +35,7 @@ async fn assert_unlock_fails(app: &App, case: &ErrorCase, grpc: Code, http: u16,
 
 fn assert_message_contains(message: &str, case: &ErrorCase) {
     for part in case.expected_parts {
-        assert!(message.contains(part), "{part:?} is missing in {message:?}");
+        assert!(message.contains(part), "{part:?} is missing from {message:?}");
     }
 }
 

@@ -77,8 +77,8 @@ async fn app_id_source_is_configured_per_store() {
             assert!(app.try_lock_in(store, &r, scope, 60).await.unwrap(), "{store}, {scope}");
             assert_eq!(owner(&server, &format!("lock||{scope}||{r}")).await.as_deref(), Some(scope));
         }
-        assert!(!billing.try_lock_in("fixed", &r, "b", 60).await.unwrap(), "both are the same app there");
-        assert_eq!(billing.unlock_in("token", &r, "orders").await.unwrap(), 2, "another app's is not found");
+        assert!(!billing.try_lock_in("fixed", &r, "b", 60).await.unwrap(), "the store has a fixed app id");
+        assert_eq!(billing.unlock_in("token", &r, "orders").await.unwrap(), 2, "another app's lock is not found");
         let none = app.with_header("dapr-api-token", "t-none").try_lock_in("token", &r, "o", 60).await;
         assert!(none.unwrap_err().assert_code(Code::Internal, 500, "ERR_TRY_LOCK").contains("token"));
         assert_eq!(orders.metadata_id().await.unwrap(), "said");
@@ -130,7 +130,7 @@ async fn dedicated_listeners_serve_only_dapr_with_their_app_id() {
     assert!(without_app_id.unwrap_err().assert_code(Code::Internal, 500, "").contains("listener"));
 
     wait_until_healthy(orders_port).await;
-    assert_eq!(get(orders_port, "/metrics").await.status, 404, "nothing but Dapr");
+    assert_eq!(get(orders_port, "/metrics").await.status, 404, "only Dapr is served");
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", orders.grpc.unwrap())).unwrap();
     let mut native = leasehold_proto::v1::lock_service_client::LockServiceClient::new(channel.connect_lazy());
     let rejected = native.list(leasehold_proto::v1::ListRequest::default()).await.unwrap_err();

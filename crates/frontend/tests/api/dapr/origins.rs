@@ -23,6 +23,6 @@ async fn request_from_unlisted_origin_is_rejected() {
     }
     for (name, headers) in [("a", Vec::new()), ("b", origin_headers("https://locks.example.org"))] {
         let response = try_lock(name, &headers).await;
-        assert_eq!((response.status, response.body.as_str()), (200, r#"{"success":true}"#), "{name}: nobody has it");
+        assert_eq!((response.status, response.body.as_str()), (200, r#"{"success":true}"#), "{name}: should be free");
     }
 }

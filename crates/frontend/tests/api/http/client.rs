@@ -55,7 +55,7 @@ pub(super) async fn response_head(address: SocketAddr, request: &[u8]) -> String
 /// Sends a raw request and parses the JSON response.
 pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> JsonResponse {
     let text = send(address, request).await;
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text:?}"));
+    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     let json = serde_json::from_str(body).unwrap_or_else(|_| panic!("no JSON: {text:?}"));
     JsonResponse { status, head: head.to_lowercase(), json }

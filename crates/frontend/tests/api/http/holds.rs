@@ -17,13 +17,13 @@ async fn same_request_acquires_and_renews_lock() {
     assert_eq!((&held["state"], &held["locks"][0]["name"]), (&json!("held"), &json!("orders")));
     let token = held["locks"][0]["token"].clone();
     let again = json!({"id": id(1).to_uppercase(), "lock": "orders", "ttl_ms": 60_000, "token": token, "send": 2});
-    assert_eq!(call_ok(&server, "hold", again).await["locks"][0]["token"], token, "it is kept");
+    assert_eq!(call_ok(&server, "hold", again).await["locks"][0]["token"], token, "same token");
 
     let rejected = call_ok(&server, "hold", hold(2, "orders")).await;
     assert_eq!((&rejected["state"], &rejected["reason"]), (&json!("refused"), &json!("held")));
     assert_eq!(rejected["holders"][0]["token"], token);
     let shown = [rejected.to_string(), call_ok(&server, "lock", json!({"name": "orders"})).await.to_string()].concat();
-    assert!(!shown.contains(&id(1)), "who knows the id could release the lock: {shown}");
+    assert!(!shown.contains(&id(1)), "the secret hold id was leaked: {shown}");
 
     assert_eq!(call_ok(&server, "release", json!({"id": id(1)})).await, json!({"released": true}));
     let lost = call_ok(&server, "hold", hold(1, "orders")).await;

@@ -12,7 +12,7 @@ pub(super) fn find_violation(root: &Value, schema: &Value, value: &Value, path: 
     let mut violations = schema.iter().map(|(keyword, rule)| match (keyword.as_str(), rule) {
         ("$ref", rule) => {
             let named = root.pointer(rule.as_str()?.trim_start_matches('#'));
-            find_violation(root, named.unwrap_or_else(|| panic!("{rule} is not there")), value, path)
+            find_violation(root, named.unwrap_or_else(|| panic!("{rule} not found")), value, path)
         }
         ("oneOf", Value::Array(choices)) => {
             let violations: Vec<_> =
@@ -45,7 +45,7 @@ pub(super) fn find_violation(root: &Value, schema: &Value, value: &Value, path: 
         ("properties", Value::Object(known)) => find_property_violation(root, known, value.as_object()?, path),
         ("additionalProperties", Value::Bool(false)) => None,
         (annotation, _) if IGNORED_KEYWORDS.contains(&annotation) => None,
-        (other, _) => panic!("{path}: what does {other} mean?"),
+        (other, _) => panic!("{path}: unknown keyword {other}"),
     });
     violations.find_map(|violation| violation)
 }
@@ -70,7 +70,7 @@ fn has_type(value: &Value, name: &Value) -> bool {
         "string" => value.is_string(),
         "array" => value.is_array(),
         "object" => value.is_object(),
-        other => panic!("what is {other}?"),
+        other => panic!("unknown type {other}"),
     }
 }
 

@@ -126,7 +126,7 @@ async fn locks_and_queue_positions_outlive_the_connection() {
     second.send([(3, "hold", long_poll(3, "a"))]).await;
     eventually("queued behind", || server.queue_length("a") == 2).await;
     second.send([(1, "hold", renewal), (2, "hold", long_poll(2, "a"))]).await;
-    assert_eq!(second.call("hold", hold(4, "b")).await["state"], "held", "long polls hold up nothing");
+    assert_eq!(second.call("hold", hold(4, "b")).await["state"], "held", "long polls do not block");
     call_ok(&server, "release", json!({"id": id(1)})).await;
     let pushed = second.responses(2).await;
     assert_eq!((&pushed[&1]["body"]["state"], &pushed[&2]["body"]["state"]), (&json!("lost"), &json!("held")));

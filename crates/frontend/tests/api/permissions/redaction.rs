@@ -85,7 +85,7 @@ async fn live_and_ended_leases_are_indistinguishable_without_use_role() {
     };
     let anonymous = Client::anonymous(&server);
     assert_eq!(observe(&anonymous, &live).await, observe(&anonymous, &ended).await);
-    assert_eq!(observe(&anonymous, &ended).await.0, Ok(v1::RenewedLease::default()), "a holder learns of its loss");
+    assert_eq!(observe(&anonymous, &ended).await.0, Ok(v1::RenewedLease::default()), "a holder sees its loss");
     assert_eq!(observe(&reader, &live).await, observe(&reader, &ended).await);
 }
 
@@ -114,7 +114,7 @@ async fn anonymous_status_returns_only_addresses_sent_by_client() {
         client.grpc::<_, v1::StatusResponse>("ClusterService/Status", request).await.unwrap()
     };
     let full = status(&anonymous).await;
-    assert_eq!(full.nodes[0].address, server.client.to_string(), "tokens are optional so far");
+    assert_eq!(full.nodes[0].address, server.client.to_string(), "tokens are still optional");
     server.change_access(REQUIRE).await;
 
     let public = status(&anonymous).await;

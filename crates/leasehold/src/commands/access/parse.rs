@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(found("' Billing '").as_deref(), Ok("Billing"));
         assert!(found("billing").unwrap_err().contains("did you mean Billing?"));
         assert_eq!(found("orders").as_deref(), Ok("orders"));
-        assert!(found("Orders").unwrap_err().contains("did you mean"), "two have it");
+        assert!(found("Orders").unwrap_err().contains("did you mean"), "ambiguous");
         assert!(found("biling").unwrap_err().contains("did you mean Billing?"));
         assert!(found("warehouse").unwrap_err().contains("access ls"));
     }

@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(one[2], ("LEASEHOLD_TOKENS", Some("7 a b".to_owned())));
         let two = lock_variables(&[("a", 7), ("b", 8)]);
         assert_eq!(two[0], ("LEASEHOLD_LOCK", Some("a\nb".to_owned())));
-        assert_eq!(two[1], ("LEASEHOLD_TOKEN", None), "one that was inherited is removed");
+        assert_eq!(two[1], ("LEASEHOLD_TOKEN", None), "an inherited token is removed");
         assert_eq!(two[2], ("LEASEHOLD_TOKENS", Some("7 a\n8 b".to_owned())));
     }
     #[test]

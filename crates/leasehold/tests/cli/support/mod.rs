@@ -1,5 +1,5 @@
 //! Test support for running the real binary as a client and as a cluster of nodes.
-#![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -118,7 +118,7 @@ pub(crate) fn eventually_with_message(description: impl Fn() -> String, mut cond
     let clock = Clock::system();
     let start = clock.now();
     while !condition() {
-        assert!(clock.now().since(start) < TIMEOUT, "{}: not within {TIMEOUT:?}", description());
+        assert!(clock.now().since(start) < TIMEOUT, "{}: timed out after {TIMEOUT:?}", description());
         std::thread::sleep(POLL_INTERVAL);
     }
 }
@@ -191,7 +191,7 @@ impl Cluster {
                 return cluster;
             }
         }
-        panic!("no node starts");
+        panic!("no node started");
     }
 
     /// Returns the data directory of the first node.

@@ -1,5 +1,5 @@
 //! Test support for observing the processes that run under a lock.
-#![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,5 +1,5 @@
 //! A pseudo-terminal that runs an interactive shell.
-#![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::fs::File;
 use std::io::{Read, Write};

@@ -122,7 +122,7 @@ fn builtin_functions_behave_as_in_lua() {
 fn runtime_errors_match_redis() {
     let text = |body: &str| match reply_and_effect(body, &[], &[held("x")]).0 {
         Reply::Error(text) => text,
-        other => panic!("{other:?} is no error"),
+        other => panic!("not an error: {other:?}"),
     };
     let body = "local n\nreturn n + 1";
     let expected = "ERR user_script:2: attempt to perform arithmetic on a nil value script: ";

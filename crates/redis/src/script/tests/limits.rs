@@ -73,7 +73,7 @@ const STACK_BYTES: usize = 1 << 20;
 
 fn run_with_small_stack(run: impl FnOnce() + Send + 'static) {
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(run).expect("a thread");
-    thread.join().expect("no panic");
+    thread.join().expect("panicked");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn interrupted_replace_invalidates_checkpoint_until_retried() {
     assert!(matches!(checkpoint.replace_all(rows), Err(CheckpointError::InUse { .. })));
     for _ in 0..2 {
         assert!(checkpoint.load().unwrap().is_none());
-        assert!(checkpoint.pin().header().unwrap().is_none(), "no snapshot is made from it");
+        assert!(checkpoint.pin().header().unwrap().is_none(), "it yields no snapshot");
         assert!(matches!(checkpoint.write(changes_from(&sample_rows(1, 3))), Err(CheckpointError::Replacing { .. })));
         checkpoint.flush().unwrap();
     }

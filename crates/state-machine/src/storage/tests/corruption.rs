@@ -87,7 +87,7 @@ fn random_corruption_causes_only_discardable_errors() {
         Checkpoint::discard(&dir).unwrap();
         assert!(open_read_and_write(&dir).unwrap().is_empty(), "seed {seed}");
     }
-    assert!(errors > 0, "no seed of {seeds} was noticed: the test damages nothing");
+    assert!(errors > 0, "none of {seeds} seeds caused detectable corruption");
 }
 
 #[test]

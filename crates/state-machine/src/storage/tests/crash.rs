@@ -26,7 +26,7 @@ const FLUSH_EVERY: usize = 10;
 
 /// Entry point of the child process that is killed; not a test.
 #[test]
-#[ignore = "a process for other tests: cargo test -p leasehold-state-machine random_kill"]
+#[ignore = "child process of other tests: cargo test -p leasehold-state-machine random_kill"]
 fn write_rows_until_killed() {
     write_until_killed(|checkpoint, generation| {
         let rows = sample_rows(ROWS, generation as u32);
@@ -40,7 +40,7 @@ fn write_rows_until_killed() {
 
 /// Entry point of a child process that writes real states; not a test.
 #[test]
-#[ignore = "a process for another test: cargo test -p leasehold-state-machine random_kill"]
+#[ignore = "child process of another test: cargo test -p leasehold-state-machine random_kill"]
 fn write_states_until_killed() {
     let mut log = TestLog::bootstrapped();
     write_until_killed(|checkpoint, generation| {
@@ -150,7 +150,7 @@ fn kill_rounds(writer: &'static str) -> impl Iterator<Item = (PathBuf, usize, St
         let seen = writer.wait_for_writes(writes);
         writer.child.kill().unwrap();
         writer.child.wait().unwrap();
-        assert_eq!(seen, writes, "the writer ended by itself");
+        assert_eq!(seen, writes, "the writer exited early");
         let written = seen + writer.wait_for_writes(usize::MAX);
         (path, written, format!("round {round}, {written} written"))
     })
@@ -201,15 +201,12 @@ fn apply_generation(log: &mut TestLog, generation: usize) {
 fn generation_of(rows: &RowMap, context: &str) -> usize {
     let Some(row) = rows.values().next() else { return 0 };
     let generation = std::str::from_utf8(row).unwrap().rsplit(' ').next().unwrap().parse().unwrap();
-    assert!(
-        *rows == sample_rows(ROWS, generation),
-        "{context}: these are not the rows of generation {generation}: {rows:?}"
-    );
+    assert!(*rows == sample_rows(ROWS, generation), "{context}: wrong rows for generation {generation}: {rows:?}");
     generation as usize
 }
 
 /// Asserts that the generation is between the last flush and the last write that was started.
 fn assert_generation_in_range(generation: usize, written: usize, context: &str) {
     let flushed = written - written % FLUSH_EVERY;
-    assert!((flushed..=written + 1).contains(&generation), "{context}: found is generation {generation}");
+    assert!((flushed..=written + 1).contains(&generation), "{context}: found generation {generation}");
 }

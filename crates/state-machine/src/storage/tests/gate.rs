@@ -80,6 +80,6 @@ fn pin_limit_is_exceeded_when_writer_waits_too_long() {
         gate.unpin();
     });
     gate.pin();
-    assert!(!gate.is_pin_limit_exceeded(0), "a new hold starts anew");
+    assert!(!gate.is_pin_limit_exceeded(0), "a new pin resets the limit");
     gate.unpin();
 }

@@ -41,7 +41,7 @@ fn snapshot_bit_flips_and_truncations_are_detected() {
                 _ => assert!(matches!(error, SnapshotError::Corrupt { .. }), "byte {offset}: {error}"),
             }
             assert!(error.to_string().contains(written.path.to_str().unwrap()), "{error}");
-            assert!(rows_of_file(&written).is_err(), "byte {offset} while the rows are read");
+            assert!(rows_of_file(&written).is_err(), "byte {offset}, when reading rows");
         }
         std::fs::write(&written.path, &good[..offset]).unwrap();
         let error = SnapshotFile::open(&written.path).unwrap_err();
@@ -103,7 +103,7 @@ fn newest_falls_back_to_older_snapshot_on_corruption() {
     std::fs::remove_file(&older.path).unwrap();
     let error = SnapshotFile::newest(dir.path()).unwrap_err();
     assert!(matches!(&error, SnapshotError::Corrupt { path, .. } if *path == newer.path), "{error}");
-    assert!(newer.path.exists(), "damage is never removed silently");
+    assert!(newer.path.exists(), "corrupt files are kept");
 }
 
 #[test]
@@ -158,9 +158,9 @@ fn snapshot_is_transferred_in_chunks() {
         receiver.write_chunk(&chunk[..read]).unwrap();
     }
     assert_eq!(receiver.received_bytes(), sent.bytes);
-    assert!(SnapshotFile::newest(&to).unwrap().is_none(), "not before it is whole");
+    assert!(SnapshotFile::newest(&to).unwrap().is_none(), "hidden until complete");
     let received = receiver.finish().unwrap();
-    assert!(SnapshotFile::newest(&to).unwrap().is_none(), "not before it has its name");
+    assert!(SnapshotFile::newest(&to).unwrap().is_none(), "hidden until renamed");
     let received = received.persist().unwrap();
     assert_eq!((&received.header, received.bytes), (&sent.header, sent.bytes));
     assert_eq!(rows_of_file(&received).unwrap(), sample_rows(2_000, 1));

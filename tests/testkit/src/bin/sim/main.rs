@@ -45,7 +45,7 @@ mod tests {
     use super::SimClocksGuard;
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "what libraries read")]
+    #[expect(clippy::disallowed_methods, reason = "libraries use this clock")]
     fn std_instant_follows_simulated_clock() {
         let _clock = SimClocksGuard::init();
         let mut simulation = turmoil::Builder::new().build();

@@ -111,10 +111,7 @@ mod tests {
         assert_eq!(parse_owner("somebody-else"), None);
         let process = parse_owner(&hub_namespace()).unwrap();
         assert!(process.pid == std::process::id() && !process.has_exited());
-        assert!(
-            NamespaceOwner { start_time: process.start_time + 1, ..process }.has_exited(),
-            "a later process has its id"
-        );
+        assert!(NamespaceOwner { start_time: process.start_time + 1, ..process }.has_exited(), "the pid was reused");
     }
 
     #[test]

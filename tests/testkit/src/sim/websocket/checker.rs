@@ -131,7 +131,7 @@ impl HoldChecker {
     /// Applies `change` to a hold, and records a violation if it returns a problem.
     fn update(&self, id: &str, change: impl FnOnce(&mut HoldGuarantee, Moment) -> Option<&'static str>) {
         let mut holds = self.holds.lock();
-        let hold = holds.by_id.get_mut(id).expect("the hold has begun");
+        let hold = holds.by_id.get_mut(id).expect("the hold has started");
         if let Some(problem) = change(hold, Moment::now()) {
             self.record_violation(format_args!("{problem}: {id} {hold:?}"));
         }

@@ -67,7 +67,7 @@ impl RawGrpcClient {
             Operation::Renew(body) => to_answer(client.renew(to_request(body)).await, Answer::Renew),
             Operation::Release(body) => to_answer(client.release(to_request(body)).await, Answer::Release),
             Operation::Cancel(body) => to_answer(client.cancel_acquire(to_request(body)).await, Answer::Cancel),
-            other => unreachable!("foreign clients do not send {other:?}"),
+            other => unreachable!("raw gRPC clients do not send {other:?}"),
         };
         match &answer {
             Some(answer) => self.record_response(node, number, answer),
