@@ -35,6 +35,7 @@ pub(crate) enum TlsSettings {
     /// The lines of a secret file.
     Secrets(String),
     /// PEM-encoded CA certificates.
+    #[serde(rename = "Authority")]
     Authority(String),
     /// The certificate, its key and the CA, in this order.
     Certificate {

@@ -16,10 +16,12 @@ pub struct StatusJson<'a> {
     /// The reason why the cluster is unavailable, if it is.
     unavailable_reason: Option<&'a str>,
     /// Legacy alias for `unavailable_reason`.
+    #[serde(rename = "trouble")]
     trouble: Option<&'a str>,
     /// The number of additional node failures that the cluster can tolerate. `None` if the cluster is unavailable.
     failures_tolerated: Option<u32>,
     /// During a secret rotation, whether all nodes have the same secret file, so that the next round can begin.
+    #[serde(rename = "secret_round")]
     secret_round: Option<SecretRotation>,
     nodes: Vec<NodeJson<'a>>,
 }
@@ -31,13 +33,16 @@ struct NodeJson<'a> {
     /// The address that other nodes connect to. `None` if unknown to the responding node.
     peer_address: Option<&'a str>,
     role: String,
+    #[serde(rename = "applied")]
     applied: u64,
     up: bool,
     /// The highest format level that the node supports. `None` if the node is unreachable.
     level_max: Option<u32>,
     /// The last log index at which this node's state matched that of the responding node.
+    #[serde(rename = "agreed_at")]
     agreed_at: Option<u64>,
     /// The log index at which the states diverged. `None` if they never did.
+    #[serde(rename = "differs_at")]
     differs_at: Option<u64>,
     /// The node's software version. `None` if the node is unreachable or does not report it.
     version: Option<&'a str>,
@@ -46,6 +51,7 @@ struct NodeJson<'a> {
     /// The node's Raft id. `None` if the responding node is too old to report it.
     member_id: Option<u64>,
     /// The percentage of the log that the node has received, while it is joining.
+    #[serde(rename = "catching_up")]
     catching_up: Option<u32>,
     /// The TLS mode of the node's ports: `none`, `optional` or `required`. `None` if the node is unreachable or does
     /// not report it.
@@ -114,6 +120,7 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
 #[serde(rename_all = "lowercase")]
 pub enum SecretRotation {
     /// Some nodes still have the old file, or their secrets are unknown.
+    #[serde(rename = "open")]
     Open,
     /// All nodes have the same two secrets.
     Done,

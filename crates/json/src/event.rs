@@ -14,6 +14,7 @@ pub struct EventJson<'a> {
     namespace: &'a str,
     name: Option<&'a str>,
     token: Option<String>,
+    #[serde(rename = "replaced")]
     replaced: Option<String>,
     #[serde(flatten)]
     mode: Option<ModeJson>,

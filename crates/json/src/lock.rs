@@ -96,6 +96,7 @@ struct WaiterJson<'a> {
     lease: Option<&'a str>,
     actor: Option<&'a str>,
     metadata: &'a str,
+    #[serde(rename = "converts")]
     converts: Option<String>,
 }
 
@@ -141,6 +142,7 @@ pub struct LockJson<'a> {
     waiters: Vec<WaiterJson<'a>>,
     waiter_count: u32,
     delay_left_ms: u64,
+    #[serde(rename = "last_lost")]
     last_lost: Option<LossJson<'a>>,
     revision: u64,
 }

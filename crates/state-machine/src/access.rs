@@ -157,6 +157,7 @@ pub struct AccessEntry {
     /// Whether the entry is for a password from a config file.
     pub configured: bool,
     /// The log time at which the principal was registered.
+    #[serde(rename = "since")]
     pub since: LogTime,
 }
 
@@ -193,6 +194,7 @@ pub enum ChangeAccess {
     },
     /// Registers a password from a node's config file, with [`Role::Use`]. Nodes submit this at startup. If the name
     /// already exists, the entry only gains namespaces, and a revoked password stays revoked.
+    #[serde(rename = "Configured")]
     Configured {
         /// Should be derived from the hash, so that a different password gets a different name.
         name: String,
@@ -204,11 +206,16 @@ pub enum ChangeAccess {
     /// tokens.
     Rotate { name: String, token: TokenHash },
     /// Revokes the older of a principal's two access tokens.
+    #[serde(rename = "DropOld")]
     DropOld { name: String },
     /// Removes a principal. Its locks last until they expire, and its queued requests are never granted.
     Revoke { name: String },
     /// Sets whether clients must present an access token.
-    Require { on: bool },
+    #[serde(rename = "Require")]
+    Require {
+        #[serde(rename = "on")]
+        on: bool,
+    },
 }
 
 /// The reason why a request was denied. The messages explain how to obtain the missing permission.
@@ -219,15 +226,18 @@ pub enum DenialReason {
         "this cluster requires a token: ask its operator for one (`leasehold access grant`) and send it as \
          `authorization: Bearer TOKEN` or as the Redis password"
     )]
+    #[serde(rename = "Unnamed")]
     Unnamed,
     /// The access token is unknown or was revoked.
     #[error("this token is unknown or was revoked: ask the cluster operator for a new one")]
+    #[serde(rename = "Unknown")]
     Unknown,
     /// The principal lacks the required role in the namespace.
     #[error(
         "{name} does not have the role {needed} in namespace {namespace}: ask the cluster operator for a token \
          with that role"
     )]
+    #[serde(rename = "Role")]
     Role {
         /// The minimum role required.
         needed: Role,
@@ -243,6 +253,7 @@ pub enum DenialReason {
     NotOwner,
     /// The operation requires the cluster secret.
     #[error("this operation requires the cluster secret: run the command on a node with --secret-file")]
+    #[serde(rename = "SecretNeeded")]
     SecretNeeded,
 }
 

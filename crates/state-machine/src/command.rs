@@ -43,6 +43,7 @@ tail!(Operation: Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Bootstraps the cluster. Must precede all other commands; only the first bootstrap takes effect.
+    #[serde(rename = "Found")]
     Found(BootstrapCluster),
     /// Acquires locks, either immediately or after waiting.
     Acquire(Acquire),
@@ -71,10 +72,13 @@ pub enum Operation {
     /// Changes individual limits of one namespace or of the cluster.
     ChangeLimits(ChangeLimits),
     /// Renews leases, but applies an exact renewal only if the lease has not been renewed in the meantime.
+    #[serde(rename = "RenewSeen")]
     RenewSeen(ConditionalRenew),
     /// Bootstraps a cluster that replaces a lost one. As with [`Self::Found`], only the first bootstrap takes effect.
+    #[serde(rename = "Refound")]
     Refound(RestoreCluster),
     /// Ends the grace period started by [`Self::Refound`].
+    #[serde(rename = "Open")]
     Open,
     /// Changes the access control configuration.
     ChangeAccess(ChangeAccess),
@@ -85,6 +89,7 @@ pub enum Operation {
     /// Raises the token and lease counters. A new leader makes this the first command of its first entry.
     RaiseCounters(RaiseCounters),
     /// Shortens the grace period.
+    #[serde(rename = "ShortenQuiet")]
     ShortenQuiet(ShortenGracePeriod),
 }
 
@@ -139,17 +144,23 @@ pub struct BootstrapCluster {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreCluster {
     /// The parameters shared with a regular bootstrap.
+    #[serde(rename = "found")]
     pub found: BootstrapCluster,
     /// Limit overrides by namespace.
+    #[serde(rename = "own_limits")]
     pub own_limits: BTreeMap<String, BTreeMap<Limit, u64>>,
     /// The grace period, in ms of log time. Nothing is granted during it, because clients of the lost cluster may still
     /// be using their locks.
+    #[serde(rename = "quiet_ms")]
     pub quiet_ms: u64,
     /// The known lost clusters.
+    #[serde(rename = "replaced")]
     pub replaced: Vec<ReplacedCluster>,
     /// The registered principals.
+    #[serde(rename = "access")]
     pub access: Vec<AccessEntry>,
     /// Whether clients must present an access token.
+    #[serde(rename = "access_required")]
     pub access_required: bool,
 }
 
@@ -242,6 +253,7 @@ pub enum Mode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseRequest {
     /// A new lease that is created with the grant and ends with its last lock.
+    #[serde(rename = "Own")]
     Own {
         /// Time to live, in ms of log time.
         ttl_ms: u64,
@@ -337,6 +349,7 @@ pub struct RenewLease {
     pub ttl_ms: Option<u64>,
     /// If set, the deadline becomes exactly `ttl_ms` from now, even if that is earlier, like Redis's PEXPIRE. Requires
     /// `ttl_ms`. The grant with this token must be attached to the lease; otherwise the lease is reported as gone.
+    #[serde(rename = "exact")]
     pub exact: Option<FencingToken>,
 }
 
@@ -348,6 +361,7 @@ pub struct ConditionalRenew {
     pub renew: Renew,
     /// For each lease, the value that [`crate::StateMachine::renewal_count`] returned. Ignored for renewals that are
     /// not exact.
+    #[serde(rename = "seen")]
     pub seen: Vec<u32>,
 }
 
@@ -460,5 +474,6 @@ pub struct ShortenGracePeriod {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseCounters {
     /// The lower bound for the next token and the next lease number. Capped at [`crate::RAISED_COUNTER_MAX`].
+    #[serde(rename = "to")]
     pub to: u64,
 }

@@ -15,6 +15,7 @@ pub struct Event {
     /// The position of the event in the log.
     pub revision: Revision,
     /// Log time of the entry.
+    #[serde(rename = "at")]
     pub at: LogTime,
     /// The namespace of the affected locks.
     pub namespace: Arc<str>,
@@ -30,6 +31,7 @@ pub enum EventKind {
         /// The attempt that was granted, which is the last one applied.
         attempt: Attempt,
         /// The grant. `confirm` indicates whether it ended a wait.
+        #[serde(rename = "granted")]
         granted: GrantOutcome,
         owner: Arc<str>,
     },
@@ -59,6 +61,7 @@ pub enum EventKind {
         lease: Option<LeaseId>,
     },
     /// A grant ended.
+    #[serde(rename = "Lost")]
     Lost {
         name: String,
         token: FencingToken,
@@ -72,6 +75,7 @@ pub enum EventKind {
     /// A grant was converted, and `token` supersedes `replaced`.
     Converted {
         name: String,
+        #[serde(rename = "replaced")]
         replaced: FencingToken,
         token: FencingToken,
         /// The new mode.

@@ -11,6 +11,7 @@ use crate::{DenialReason, FencingToken, LeaseId, Limit, LogTime, Mode};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Result of `Found` and `Refound`: the cluster is bootstrapped.
+    #[serde(rename = "Founded")]
     Founded,
     /// Result of `Acquire`: the client holds the locks. Resends also return this for as long as the locks are held.
     Granted(GrantOutcome),
@@ -27,15 +28,18 @@ pub enum Outcome {
     /// Result of `Renew`, with one element per lease in command order.
     Renewed(Vec<RenewOutcome>),
     /// Result of `CloseLease`.
+    #[serde(rename = "Closed")]
     Closed(CloseLeaseOutcome),
     /// Result of commands that return no data, such as `Tick`, `SetLimits`, `SetLevel` and `Open`.
     Done,
     /// The command was rejected. It changed nothing, except possibly the record of its request id.
+    #[serde(rename = "Refused")]
     Refused(Rejection),
     /// Result of `Acquire`: waiting would create a cycle. This is a normal outcome, not an error. It is final for this
     /// attempt and all earlier ones; a later attempt is evaluated afresh.
     Deadlock(Deadlock),
     /// Result of `OpenSession`: the session is open. Also returned for a repeated command.
+    #[serde(rename = "Opened")]
     Opened(OpenSessionOutcome),
     /// Result of `SetValue`.
     ValueSet(SetValueOutcome),
@@ -52,8 +56,10 @@ pub enum Outcome {
 pub struct LimitChangeOutcome {
     pub limit: Limit,
     /// The value before the command.
+    #[serde(rename = "before")]
     pub before: u64,
     /// The value after the command.
+    #[serde(rename = "now")]
     pub now: u64,
 }
 
@@ -99,6 +105,7 @@ pub struct HeldOutcome {
     /// The holders of that lock, at most [`HOLDER_LIST_LEN_MAX`].
     pub holders: Vec<HolderView>,
     /// The length of the lock's queue.
+    #[serde(rename = "waiters")]
     pub waiters: u32,
     /// Whether the requesting session itself holds the lock.
     pub by_self: bool,
@@ -232,6 +239,7 @@ pub enum CancelOutcome {
     /// The request was queued and has been removed from the queue.
     LeftQueue,
     /// The request had been granted, and the grant has been ended.
+    #[serde(rename = "UndidGrant")]
     UndidGrant,
     /// The grant was kept, either because it is a conversion of a lock that was already held or because its lease was
     /// renewed. The lock can be released or converted with `token`.
@@ -275,6 +283,7 @@ pub enum RenewOutcome {
     TtlOutOfRange { min_ms: u64, max_ms: u64 },
     /// The lease is unchanged, either because another lease in an all-or-nothing renewal could not be renewed, or
     /// because this exact renewal is stale.
+    #[serde(rename = "Untouched")]
     Untouched,
     /// The lease is unchanged because it belongs to another principal or the client may not use its namespace.
     Denied,
@@ -295,9 +304,11 @@ pub struct CloseLeaseOutcome {
 pub enum Rejection {
     /// The cluster has not been bootstrapped yet.
     #[error("the cluster is not bootstrapped yet")]
+    #[serde(rename = "NotFounded")]
     NotFounded,
     /// The command's `not_after` has passed, so its call has already timed out.
     #[error("the command arrived too late: its deadline was {not_after}, and the log time is now {now}")]
+    #[serde(rename = "TooLate")]
     TooLate {
         not_after: LogTime,
         /// The log time of the entry.
@@ -327,10 +338,12 @@ pub enum Rejection {
     BodyMismatch,
     /// The request id is below its client instance's low-water mark, so the client already has a response.
     #[error("request counter {counter} is below lowest_unanswered ({mark})")]
+    #[serde(rename = "AlreadyAnswered")]
     AlreadyAnswered {
         /// The counter of the rejected request id.
         counter: u64,
         /// The low-water mark.
+        #[serde(rename = "mark")]
         mark: u64,
     },
     /// A later attempt of this request id was already applied.
@@ -339,6 +352,7 @@ pub enum Rejection {
         /// The rejected attempt.
         attempt: u32,
         /// The latest applied attempt.
+        #[serde(rename = "by")]
         by: u32,
     },
     /// The session is not open. For an acquire, this is final for the attempt and all earlier ones.
@@ -351,11 +365,13 @@ pub enum Rejection {
     /// The lock is in use with a different permit limit. For an acquire, this is final for the attempt and all earlier
     /// ones.
     #[error("lock {name} has a limit of {limit} permits, but this request specifies {asked}")]
+    #[serde(rename = "LimitConflict")]
     LimitConflict {
         name: String,
         /// The lock's current permit limit.
         limit: u32,
         /// The permit limit in the request.
+        #[serde(rename = "asked")]
         asked: u32,
     },
     /// The token of a conversion or hold is no longer current.
@@ -371,15 +387,19 @@ pub enum Rejection {
         "this operation needs format level {needed}, but the cluster is at level {level}: run `leasehold cluster \
          raise-level` once every node supports it"
     )]
+    #[serde(rename = "Level")]
     Level {
         /// The level that the command requires or tries to set.
+        #[serde(rename = "needed")]
         needed: u32,
         /// The cluster's current level.
+        #[serde(rename = "level")]
         level: u32,
     },
     /// The cluster was restored and has not opened yet. For an acquire, this is final for the attempt and all earlier
     /// ones.
     #[error("the cluster was restored, and {}", describe_grace_period(*left_ms))]
+    #[serde(rename = "Quiet")]
     Quiet {
         /// The remaining grace period, in ms of log time. 0 means that the cluster is only waiting for nodes to join.
         left_ms: u64,

@@ -83,6 +83,7 @@ struct BackupFile {
     format: u32,
     cluster: String,
     /// `time` in human-readable form.
+    #[serde(rename = "made")]
     made: String,
     time: u64,
     level: u32,
@@ -111,7 +112,7 @@ struct SavedPrincipal {
     /// Hashes of the principal's access tokens.
     tokens: Vec<TokenHash>,
     /// Whether the principal came from a password in a config file.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "configured", default, skip_serializing_if = "std::ops::Not::not")]
     configured: bool,
 }
 

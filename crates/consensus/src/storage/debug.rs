@@ -56,7 +56,9 @@ struct DumpLine {
     leader: u64,
     kind: &'static str,
     /// The log time stamped on the entry, in ms.
+    #[serde(rename = "at")]
     at: Option<u64>,
+    #[serde(rename = "stamped")]
     stamped: Option<LeaderStamp>,
     /// Whether the entry is covered by the last commit index that this node persisted.
     committed: bool,
@@ -64,6 +66,7 @@ struct DumpLine {
     /// `None` for entries included in the snapshot that the replay starts from.
     outcomes: Option<Vec<Outcome>>,
     /// Log time after the entry, in ms.
+    #[serde(rename = "now")]
     now: Option<u64>,
     /// State hash after the entry, in hexadecimal.
     hash: Option<String>,

@@ -27,11 +27,12 @@ struct AcquisitionJson<'a> {
     name: Option<&'a str>,
     holder: Option<HolderJson<'a>>,
     waiters: u32,
+    #[serde(rename = "by_self")]
     by_self: bool,
     delay_left_ms: u64,
     cycle: Vec<DeadlockStepJson<'a>>,
     /// The number of steps omitted from `cycle`.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(rename = "cycle_more", skip_serializing_if = "is_zero")]
     cycle_more: u32,
 }
 

@@ -26,9 +26,11 @@ pub(crate) struct CheckArgs {
 
 #[derive(Debug, Serialize)]
 struct CheckJson<'a> {
+    #[serde(rename = "current")]
     current: bool,
     mode: Option<String>,
     left_ms: u64,
+    #[serde(rename = "lost")]
     lost: Option<LossJson<'a>>,
     revision: u64,
 }

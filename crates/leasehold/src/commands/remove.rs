@@ -20,6 +20,7 @@ pub(crate) struct RemoveArgs {
 
 #[derive(Debug, Serialize)]
 struct RemovedJson {
+    #[serde(rename = "removed")]
     removed: u64,
 }
 

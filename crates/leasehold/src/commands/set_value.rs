@@ -30,6 +30,7 @@ pub(crate) struct SetValueArgs {
 
 #[derive(Debug, Serialize)]
 struct SetValueJson {
+    #[serde(rename = "set")]
     set: bool,
     /// The current version, or `None` if the grant has ended.
     version: Option<u64>,

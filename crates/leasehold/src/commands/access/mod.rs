@@ -85,6 +85,7 @@ struct TokenJson<'a> {
 struct AccessJson<'a> {
     /// Whether anonymous clients are rejected.
     required: bool,
+    #[serde(rename = "callers")]
     callers: Vec<PrincipalJson<'a>>,
 }
 
@@ -94,8 +95,10 @@ struct PrincipalJson<'a> {
     role: String,
     namespaces: &'a [String],
     /// The number of valid tokens: 2 during a rotation, and 0 for a revoked password.
+    #[serde(rename = "tokens")]
     tokens: u32,
     /// Whether the credential is a password from a node's config file.
+    #[serde(rename = "configured")]
     configured: bool,
     age_ms: u64,
 }
@@ -110,6 +113,7 @@ impl<'a> From<&'a AccessEntry> for PrincipalJson<'a> {
 /// The JSON output of `access revoke`.
 #[derive(Debug, Serialize)]
 struct RevokedJson<'a> {
+    #[serde(rename = "revoked")]
     revoked: &'a str,
 }
 

@@ -45,15 +45,18 @@ struct RequiredJson {
 #[derive(Debug, Serialize)]
 struct DryRunJson<'a> {
     /// Whether `access require on` would succeed now.
+    #[serde(rename = "possible")]
     possible: bool,
     /// The number of leases and sessions in the cluster that were created anonymously.
     anonymous_leases: u64,
     /// Legacy alias for `anonymous_leases`.
+    #[serde(rename = "leases_of_nobody")]
     leases_of_nobody: u64,
     nodes: Vec<AnonymousUsageJson<'a>>,
     /// Nodes that did not respond.
     unreachable_nodes: &'a [u64],
     /// Legacy alias for `unreachable_nodes`.
+    #[serde(rename = "not_asked")]
     not_asked: &'a [u64],
 }
 
@@ -61,6 +64,7 @@ struct DryRunJson<'a> {
 struct AnonymousUsageJson<'a> {
     node: u64,
     /// The period that the counts cover, which is the node's uptime.
+    #[serde(rename = "counted_ms")]
     counted_ms: u64,
     /// The number of anonymous calls per API.
     calls: BTreeMap<&'a str, u64>,

@@ -64,12 +64,14 @@ struct LimitJson<'a> {
     unit: String,
     default: u64,
     /// Whether this namespace overrides the limit.
+    #[serde(rename = "own")]
     own: bool,
     lowest: u64,
     highest: u64,
     /// `None` for limits that apply to a single request.
     used: Option<u64>,
     /// The namespace with the highest usage, for a limit common to all namespaces.
+    #[serde(rename = "used_by")]
     used_by: Option<&'a str>,
 }
 

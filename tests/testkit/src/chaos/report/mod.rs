@@ -53,6 +53,7 @@ pub struct RunReport {
     /// Faults that this machine does not support, with the reason for each.
     pub unsupported_faults: Vec<(ChaosFault, String)>,
     /// Leader changes, as pairs of timestamp and new leader.
+    #[serde(rename = "leaders")]
     pub leaders: Vec<(u64, Option<u64>)>,
     /// Periods without any successful response.
     pub gaps: Vec<ServiceGap>,
@@ -60,21 +61,26 @@ pub struct RunReport {
     pub grant_gaps: Vec<ServiceGap>,
     pub grant_gap_summary: GapSummary,
     /// The result of the client-side mutual exclusion check. Only set for the compete workload.
+    #[serde(rename = "exclusion")]
     pub exclusion: Option<ExclusionVerdict>,
     /// Number of updates lost by resources that do not check fencing tokens (C10).
+    #[serde(rename = "unguarded_lost_updates")]
     pub unguarded_lost_updates: usize,
     pub cpu_contention: ContentionStats,
     /// Periods during which the whole machine stalled. They are not attributed to the cluster.
     pub stalls: Vec<ServiceGap>,
     /// Response counts and latencies for each second.
+    #[serde(rename = "by_second")]
     pub by_second: Vec<SecondStats>,
     /// Check results for each invariant.
     pub invariants: Vec<InvariantRow>,
     /// Descriptions of all violations.
     pub violations: Vec<String>,
     /// Time from healing the last fault until every client process had new grants (C13).
+    #[serde(rename = "fresh_grants_ms")]
     pub fresh_grants_ms: Option<u64>,
     /// Time from healing the last fault until all nodes had converged.
+    #[serde(rename = "converged_ms")]
     pub converged_ms: Option<u64>,
     /// The cells that were hit, with their hit counts.
     pub coverage: Vec<(CoverageCell, u64)>,
@@ -103,6 +109,7 @@ pub struct InvariantRow {
     /// The statement of the invariant.
     pub rule: String,
     /// Number of facts checked against the invariant.
+    #[serde(rename = "checked")]
     pub checked: usize,
     pub violated: bool,
 }

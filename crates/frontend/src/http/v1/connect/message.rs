@@ -17,6 +17,7 @@ const MESSAGE_TARGET_BYTES: usize = 256 * 1024;
 /// One element of a client's message.
 #[derive(Debug, Deserialize)]
 pub(super) struct Request {
+    #[serde(rename = "n")]
     pub(super) n: u64,
     call: CallName,
     /// Parsed later, so that an invalid body fails only its own request.
@@ -67,6 +68,7 @@ pub(super) struct ResponseBuffer {
 
 #[derive(Serialize)]
 struct Response<'a, T> {
+    #[serde(rename = "n")]
     n: u64,
     status: u16,
     body: &'a T,
